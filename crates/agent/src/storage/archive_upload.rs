@@ -188,10 +188,10 @@ impl Uploading {
             LEVEL,
             paced(&self.stop),
         )?;
-        let Some(parcel) = packed else { return Ok(false) };
+        let Some(object) = packed else { return Ok(false) };
         let (archive, began) = (self.archived.archive.clone(), Instant::now());
-        let Some(new) = self.wait_for(archive.put(&parcel))? else { return Ok(false) };
-        let (label, bytes) = (parcel.label(), parcel.bytes().len());
+        let Some(new) = self.wait_for(archive.put(&object))? else { return Ok(false) };
+        let (label, bytes) = (object.label(), object.bytes().len());
         if new {
             tracing::info!(first = %label.first, last = %label.last.lsn, bytes, "archived");
         }

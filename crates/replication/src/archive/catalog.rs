@@ -101,23 +101,23 @@ mod tests {
         Lsn::new(number).unwrap()
     }
 
-    fn parcel(first: u64, last: u64) -> Label {
+    fn object(first: u64, last: u64) -> Label {
         let last = LogPoint { epoch: Epoch::FIRST, lsn: lsn(last) };
         let timestamp = Timestamp::new(last.lsn.get(), 1).unwrap();
         Label { first: lsn(first), last, chain: 0xab, timestamp }
     }
 
-    fn catalog(parcels: &[(u64, u64)]) -> Catalog {
+    fn catalog(objects: &[(u64, u64)]) -> Catalog {
         let mut catalog = Catalog::default();
-        catalog.extend(parcels.iter().rev().map(|&(first, last)| parcel(first, last)));
+        catalog.extend(objects.iter().rev().map(|&(first, last)| object(first, last)));
         catalog
     }
 
     #[test]
     fn a_name_says_what_the_label_does() {
-        let one = parcel(7, 1_000_000);
+        let one = object(7, 1_000_000);
         assert_eq!(label(&name(&one)), Some(one));
-        assert!(name(&parcel(9, 9)) < name(&parcel(10, 10)));
+        assert!(name(&object(9, 9)) < name(&object(10, 10)));
         let text = name(&one);
         for other in ["", "manifest.json", &text[1..], &text.replace("ab", "AB"), &text[..70]] {
             assert_eq!(label(other), None, "{other}");

@@ -27,10 +27,10 @@ pub fn fill(
         if Some(next) > end {
             return Ok(());
         }
-        let parcel = runtime.block_on(archive.holding(next))?;
-        log.take(&parcel)?;
+        let object = runtime.block_on(archive.holding(next))?;
+        log.take(&object)?;
         log.sync()?;
-        if !go_on(parcel.label().last.lsn) {
+        if !go_on(object.label().last.lsn) {
             return Ok(());
         }
     }

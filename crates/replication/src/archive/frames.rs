@@ -20,12 +20,12 @@ impl Archive {
         tokio::spawn(async move {
             let (mut next, mut chain) = (from, None);
             while next <= through {
-                let parcel = match archive.holding(next).await {
-                    Ok(parcel) => parcel,
+                let object = match archive.holding(next).await {
+                    Ok(object) => object,
                     // The send fails only if the receiver is gone.
                     Err(error) => return drop(frames.send(Err(error)).await),
                 };
-                let wanted = parcel.frames(next).map(|frame| frame.map_err(Error::from));
+                let wanted = object.frames(next).map(|frame| frame.map_err(Error::from));
                 let beyond = |frame: &Result<Frame, Error>| {
                     frame.as_ref().is_ok_and(|frame| frame.header().first_lsn > through)
                 };
@@ -36,7 +36,7 @@ impl Archive {
                         return;
                     }
                 }
-                next = parcel.label().last.lsn.next();
+                next = object.label().last.lsn.next();
             }
         });
         taken

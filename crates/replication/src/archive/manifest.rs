@@ -15,7 +15,8 @@ const FORMAT: u32 = 1;
 struct Manifest {
     format: u32,
     cluster: String,
-    parcels: Vec<String>,
+    #[serde(rename = "parcels")]
+    objects: Vec<String>,
 }
 
 impl Archive {
@@ -26,7 +27,7 @@ impl Archive {
         let cluster = self.cluster.to_string();
         let read = read.filter(|read| read.format == FORMAT && read.cluster == cluster);
         let labels = |read: Manifest| {
-            let labels = read.parcels.iter().map(|name| catalog::label(name));
+            let labels = read.objects.iter().map(|name| catalog::label(name));
             labels.collect::<Option<Vec<_>>>()
         };
         Ok(read.and_then(labels).map(|labels| {
@@ -49,7 +50,7 @@ impl Archive {
         let manifest = Manifest {
             format: FORMAT,
             cluster: self.cluster.to_string(),
-            parcels: now.iter().map(catalog::name).collect(),
+            objects: now.iter().map(catalog::name).collect(),
         };
         // Serializing names and numbers cannot fail.
         let text = serde_json::to_vec(&manifest).unwrap_or_default();

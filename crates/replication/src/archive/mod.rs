@@ -226,9 +226,9 @@ impl Archive {
         };
         let cluster = self.cluster;
         let reading = tokio::task::spawn_blocking(move || {
-            let parcel = ArchiveObject::read(&name, bytes, cluster)?;
-            if catalog::name(parcel.label()) == name {
-                return Ok(parcel);
+            let object = ArchiveObject::read(&name, bytes, cluster)?;
+            if catalog::name(object.label()) == name {
+                return Ok(object);
             }
             let fault = wal::Fault::Field("name: it does not match the object's records");
             Err(wal::Error::Damaged { segment: name, offset: 0, fault })
@@ -265,8 +265,8 @@ impl Archive {
                 format!("the archive {} has no record at timestamp {wanted}", self.config.url),
             )
         };
-        let parcel = self.holding(label.ok_or_else(none)?.first).await?;
-        for frame in parcel.frames(parcel.label().first) {
+        let object = self.holding(label.ok_or_else(none)?.first).await?;
+        for frame in object.frames(object.label().first) {
             let frame = frame?;
             if frame.header().last_timestamp < wanted {
                 continue;
@@ -284,16 +284,16 @@ impl Archive {
     /// # Errors
     /// The preceding object belongs to another history, the storage failed, or the object was not read back intact. In
     /// the last case this archive does not list the object until a later attempt succeeds.
-    pub async fn put(&self, parcel: &ArchiveObject) -> Result<bool, Error> {
-        self.goes_on(parcel)?;
-        let name = catalog::name(parcel.label());
+    pub async fn put(&self, object: &ArchiveObject) -> Result<bool, Error> {
+        self.goes_on(object)?;
+        let name = catalog::name(object.label());
         let failed = || self.failed(format!("store {name}"));
         let (store, path) = (self.store_for_writing()?, self.path(&name));
         let put = async |mode: PutMode| {
-            let payload = parcel.bytes().clone().into();
+            let payload = object.bytes().clone().into();
             store.put_opts(&path, payload, PutOptions::from(mode)).await
         };
-        *self.unread() = Some(*parcel.label());
+        *self.unread() = Some(*object.label());
         let new = match put(PutMode::Create).await {
             Ok(_) => true,
             Err(object_store::Error::AlreadyExists { .. }) => false,
@@ -304,25 +304,25 @@ impl Archive {
             }
             Err(error) => return Err(failed()(error)),
         };
-        match self.get(parcel.label()).await {
+        match self.get(object.label()).await {
             Ok(_) => {}
             Err(error) if error.code() == Code::ARCHIVE_DAMAGED && !new => {
                 put(PutMode::Overwrite).await.map_err(failed())?;
-                self.get(parcel.label()).await?;
+                self.get(object.label()).await?;
             }
             Err(error) => return Err(error),
         }
         *self.unread() = None;
         if new {
-            metrics::counter!(names::ARCHIVE_WRITTEN).increment(parcel.bytes().len() as u64);
+            metrics::counter!(names::ARCHIVE_WRITTEN).increment(object.bytes().len() as u64);
         }
-        self.known().get_or_insert_default().extend([*parcel.label()]);
+        self.known().get_or_insert_default().extend([*object.label()]);
         Ok(new)
     }
 
     /// Checks that the object continues the known one that ends just before it.
-    fn goes_on(&self, parcel: &ArchiveObject) -> Result<(), Error> {
-        let Some(before) = parcel.beginning() else { return Ok(()) };
+    fn goes_on(&self, object: &ArchiveObject) -> Result<(), Error> {
+        let Some(before) = object.beginning() else { return Ok(()) };
         let known = self.known();
         let labels = known.iter().flat_map(Catalog::labels);
         let mut ending = labels.filter(|label| label.last.lsn == before.last().lsn);

@@ -52,10 +52,10 @@ impl Fixture {
     fn objects(&self) -> Vec<PathBuf> {
         let folder = self.folder.path().join("archive").join(CLUSTER.to_string());
         let files = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-        let mut parcels: Vec<PathBuf> =
+        let mut objects: Vec<PathBuf> =
             files.filter(|path| path.extension().is_some_and(|end| end == "parcel")).collect();
-        parcels.sort();
-        parcels
+        objects.sort();
+        objects
     }
 
     fn make(&self, name: &str) -> Log {
@@ -83,10 +83,10 @@ impl Fixture {
         let committed = reader.written().map(|written| written.lsn);
         let mut new = 0;
         while let Some(due) = due(&reader.segments(), &catalog, committed) {
-            let parcel =
+            let object =
                 reader.archive_object(due.first, due.through, OBJECT_RAW_BYTES, LEVEL, |_| true)?;
-            new += usize::from(self.runtime.block_on(archive.put(parcel.as_ref().unwrap()))?);
-            catalog.extend([*parcel.unwrap().label()]);
+            new += usize::from(self.runtime.block_on(archive.put(object.as_ref().unwrap()))?);
+            catalog.extend([*object.unwrap().label()]);
         }
         self.runtime.block_on(archive.note(&catalog))?;
         Ok(new)
@@ -182,12 +182,12 @@ fn two_that_upload_do_each_other_no_harm() {
     let (reader, first, second) = (log.reader(), place.archive(), place.archive());
     let tail = log.tail().unwrap().lsn;
     let cut = |from: u64, raw: u64| {
-        let parcel = reader.archive_object(Lsn::new(from).unwrap(), tail, raw, LEVEL, |_| true);
-        parcel.unwrap().unwrap()
+        let object = reader.archive_object(Lsn::new(from).unwrap(), tail, raw, LEVEL, |_| true);
+        object.unwrap().unwrap()
     };
     let (one, longer) = (cut(1, 500), cut(1, 2000));
     let put =
-        |archive: &Archive, parcel: &ArchiveObject| place.runtime.block_on(archive.put(parcel));
+        |archive: &Archive, object: &ArchiveObject| place.runtime.block_on(archive.put(object));
     assert!(put(&first, &one).unwrap());
     assert!(!put(&second, &one).unwrap());
     assert!(put(&second, &longer).unwrap());
@@ -317,13 +317,13 @@ fn a_storage_that_answers_501_to_a_conditional_put_gets_a_plain_one() {
     let archive = place.mock_s3(storage);
     let log = place.log("log", &[(1, 3), (2, 1)]);
     let through = sealed(&log.reader()).unwrap();
-    let parcel = log
+    let object = log
         .reader()
         .archive_object(Lsn::FIRST, through, OBJECT_RAW_BYTES, LEVEL, |_| true)
         .unwrap()
         .unwrap();
-    assert!(place.runtime.block_on(archive.put(&parcel)).unwrap());
-    let bytes = parcel.bytes();
+    assert!(place.runtime.block_on(archive.put(&object)).unwrap());
+    let bytes = object.bytes();
     assert_eq!(*uploads.lock().unwrap(), [(true, bytes.clone()), (false, bytes.clone())]);
 }
 

@@ -287,7 +287,7 @@ async fn what_the_chosen_log_has_no_more_comes_from_the_archive() {
     let url = format!("file://{}", folder.path().display());
     let archive = Archive::new(&ArchiveConfig::of(&url).unwrap(), reader.cluster());
     let through = reader.segments()[1].last_lsn.unwrap();
-    let parcel = reader
+    let object = reader
         .archive_object(Lsn::FIRST, through, OBJECT_RAW_BYTES, LEVEL, |_| true)
         .unwrap()
         .unwrap();
@@ -302,7 +302,7 @@ async fn what_the_chosen_log_has_no_more_comes_from_the_archive() {
         let lost = adopt(archive).await;
         assert!(lost.as_ref().is_err_and(Error::is::<super::error::Trimmed>), "{lost:?}");
     }
-    archive.put(&parcel).await.unwrap();
+    archive.put(&object).await.unwrap();
     adopt(Some(&archive)).await.unwrap();
     assert_eq!(source.log.current_state().await.unwrap().epochs, theirs.epochs);
 }
