@@ -23,7 +23,7 @@ pub(crate) async fn follow(
     rosters: watch::Sender<Option<Roster>>,
     stop: CancellationToken,
 ) {
-    let (mut standing, mut controls) = (server.current_state(), link.watch_controls());
+    let (mut server_state, mut controls) = (server.current_state(), link.watch_controls());
     loop {
         if let Some(view) = &*view.borrow_and_update() {
             server.observe(&view.timestamps);
@@ -37,13 +37,13 @@ pub(crate) async fn follow(
                 changed
             });
         }
-        link.timestamps(standing);
+        link.timestamps(server_state);
         tokio::select! {
             () = stop.cancelled() => return,
             // Its end is the link's, and so the agent's.
             Ok(()) = view.changed() => {}
             Ok(()) = controls.changed() => {}
-            moved = server.moved(standing.configuration) => standing = moved,
+            moved = server.moved(server_state.configuration) => server_state = moved,
         }
     }
 }

@@ -88,15 +88,15 @@ async fn own_needs(engine: &Engine) -> Result<Vec<Holder>, Coded> {
     let parts = &engine.parts;
     let mut holders = Vec::new();
     let me = parts.config.name.to_string();
-    let standing = parts.log.current_state().await;
-    let standing = standing.map_err(|error| Coded::new(error.code(), causes(&error)))?;
-    if let Some((tail, context)) = standing.tail.zip(standing.context.as_ref())
+    let log_state = parts.log.current_state().await;
+    let log_state = log_state.map_err(|error| Coded::new(error.code(), causes(&error)))?;
+    if let Some((tail, context)) = log_state.tail.zip(log_state.context.as_ref())
         && wal::postgres::timeline_of(&context.position.file).is_some()
     {
         let lsn = first_of_wal_segment(engine, tail.lsn, context.position.offset).await;
         holders.push(Holder { kind: Kind::Applier, name: me.clone(), lsn });
     }
-    let last = standing.context.and_then(|context| context.last_transaction);
+    let last = log_state.context.and_then(|context| context.last_transaction);
     if let Some((lsn, _)) = last {
         holders.push(Holder { kind: Kind::Resume, name: me.clone(), lsn: Some(lsn) });
     }

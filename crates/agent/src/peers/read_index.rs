@@ -171,8 +171,8 @@ impl Probe {
         let ask = Ask { shipper: self.shipper, applied_at_once: false };
         to.send_json(kind::PROMISE, &ask).await.ok()?;
         let answer = from.next().await.ok()?.filter(|answer| answer.kind == kind::PROMISED)?;
-        let standing: MemberLog = answer.json().ok()?;
+        let member_log: MemberLog = answer.json().ok()?;
         self.connection = Some((to, from));
-        Some(standing.voter)
+        Some(member_log.voter)
     }
 }

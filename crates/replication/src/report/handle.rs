@@ -142,10 +142,10 @@ impl Handle {
     }
 
     /// Reports the state of this member's timestamp server.
-    pub fn timestamps(&self, standing: timestamp::TimestampState) {
+    pub fn timestamps(&self, server_state: timestamp::TimestampState) {
         self.registration.send_if_modified(|registration| {
-            let known = registration.timestamps.replace(standing);
-            known != Some(standing)
+            let known = registration.timestamps.replace(server_state);
+            known != Some(server_state)
         });
     }
 

@@ -143,8 +143,9 @@ impl Serving {
     }
 
     async fn stand(&mut self, kind: u8, log: crate::log::LogState) -> Result<(), Error> {
-        let standing = MemberLog { voter: self.voter.clone(), tail: log.tail, epochs: log.epochs };
-        self.to.send_json(kind, &standing).await.map_err(|source| self.wire(source))
+        let member_log =
+            MemberLog { voter: self.voter.clone(), tail: log.tail, epochs: log.epochs };
+        self.to.send_json(kind, &member_log).await.map_err(|source| self.wire(source))
     }
 
     async fn append(&mut self, message: Message) -> Result<(), Error> {

@@ -189,8 +189,8 @@ async fn a_conflicting_tail_is_replaced_and_a_newer_promise_ends_the_shipper() {
     fill(&source.log, by, &mut end, 1).await;
     let mut shipping = Shipping::to(&source, &replica, grant(by, &[&source, &replica]), end);
     shipping.reported(9).await;
-    let standing = replica.log.current_state().await.unwrap();
-    assert_eq!(standing.epochs, source.log.current_state().await.unwrap().epochs);
+    let log_state = replica.log.current_state().await.unwrap();
+    assert_eq!(log_state.epochs, source.log.current_state().await.unwrap().epochs);
     replica.log.promise(shipper(3)).await.unwrap();
     shipping.ship(1).await;
     let fenced = async {
@@ -202,7 +202,7 @@ async fn a_conflicting_tail_is_replaced_and_a_newer_promise_ends_the_shipper() {
     timeout(TIMEOUT, fenced).await.expect("the shipper learns that it is fenced");
     assert_eq!(
         replica.log.current_state().await.unwrap().tail,
-        standing.tail,
+        log_state.tail,
         "nothing was written"
     );
     shipping.stop.cancel();

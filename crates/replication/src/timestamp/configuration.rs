@@ -170,9 +170,9 @@ impl Succession {
         let (mut number, mut above) =
             self.in_force.as_ref().map_or((0, 0), |now| (now.number, now.above));
         number = number.max(self.change.as_ref().map_or(0, |change| change.number));
-        for standing in told {
-            number = number.max(standing.configuration);
-            above = above.max(standing.limit);
+        for server_state in told {
+            number = number.max(server_state.configuration);
+            above = above.max(server_state.limit);
         }
         let (number, above) = (number + 1, above.saturating_add(RAISE_MAX));
         let servers = vec![ServerEntry { id: 0, member, instance }];
@@ -221,16 +221,16 @@ impl Succession {
     }
 
     /// Records a server's reported state. Returns `true` if that changed something.
-    pub fn observe(&mut self, standing: TimestampState) -> bool {
+    pub fn observe(&mut self, server_state: TimestampState) -> bool {
         let (Some(now), Some(change)) = (&self.in_force, &mut self.change) else { return false };
-        let known = change.made_way.iter().any(|known| known.instance == standing.instance);
-        let counts = now.id_of(standing.instance).is_some();
-        if known || !counts || standing.configuration != change.number {
+        let known = change.made_way.iter().any(|known| known.instance == server_state.instance);
+        let counts = now.id_of(server_state.instance).is_some();
+        if known || !counts || server_state.configuration != change.number {
             return false;
         }
-        change.made_way.push(standing);
+        change.made_way.push(server_state);
         if change.made_way.len() >= now.needed() {
-            let above = change.made_way.iter().map(|standing| standing.limit).max();
+            let above = change.made_way.iter().map(|server_state| server_state.limit).max();
             let above = above.unwrap_or(0).max(now.above);
             let Change { number, servers, .. } = change;
             let servers = std::mem::take(servers);

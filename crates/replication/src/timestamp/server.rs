@@ -70,7 +70,7 @@ struct Shared {
 /// Outcomes of writes, the newest.
 #[derive(Debug, Clone, Copy)]
 struct Written {
-    standing: TimestampState,
+    server_state: TimestampState,
     /// The last write has failed.
     failing: bool,
 }
@@ -112,14 +112,14 @@ impl Server {
     ) -> Result<(Server, impl Future<Output = Result<(), Error>> + Send + use<>), Error> {
         let (state, kept) = State::open(disk, folder)?;
         let (instance, configuration) = (state.instance(), kept.configuration);
-        let standing = TimestampState { instance, configuration, limit: kept.limit };
+        let server_state = TimestampState { instance, configuration, limit: kept.limit };
         let shared = Arc::new(Shared {
             core: Mutex::new(ServerCore::start(kept)),
             instance,
             clock,
             clients: Semaphore::new(CLIENTS_MAX),
             unsaved: Notify::new(),
-            disk: watch::Sender::new(Written { standing, failing: false }),
+            disk: watch::Sender::new(Written { server_state, failing: false }),
         });
         let server = Server { shared: shared.clone(), runtime: runtime.clone() };
         info!(%instance, configuration, "timestamp server ready");
@@ -139,14 +139,14 @@ impl Server {
 
     /// The server's durable state.
     pub fn current_state(&self) -> TimestampState {
-        self.shared.disk.borrow().standing
+        self.shared.disk.borrow().server_state
     }
 
     /// Returns when it knows of another configuration than `known`, durably.
     pub async fn moved(&self, known: u64) -> TimestampState {
         let mut disk = self.shared.disk.subscribe();
-        let moved = disk.wait_for(|disk| disk.standing.configuration != known).await;
-        moved.expect("`shared` holds the sender").standing
+        let moved = disk.wait_for(|disk| disk.server_state.configuration != known).await;
+        moved.expect("`shared` holds the sender").server_state
     }
 
     /// This host's wall clock, in Unix microseconds.
@@ -212,8 +212,9 @@ async fn keep(state: State, shared: &Shared, stop: &CancellationToken) -> Result
             Ok(()) => {
                 shared.core().saved(kept);
                 let (configuration, limit) = (kept.configuration, kept.limit);
-                let standing = TimestampState { instance: shared.instance, configuration, limit };
-                shared.disk.send_replace(Written { standing, failing: false });
+                let server_state =
+                    TimestampState { instance: shared.instance, configuration, limit };
+                shared.disk.send_replace(Written { server_state, failing: false });
                 debug!(limit, configuration, id = kept.id, "state is durable");
             }
             Err(failure) if failure.class() == ErrorClass::Fatal => return Err(failure),
@@ -256,7 +257,7 @@ impl Shared {
 
     fn welcome(&self) -> Welcome {
         let serves = self.core().serves();
-        let known = self.disk.borrow().standing.configuration;
+        let known = self.disk.borrow().server_state.configuration;
         Welcome {
             configuration: serves.map_or(known, |(configuration, _)| configuration),
             id: serves.map(|(_, id)| id),
@@ -285,7 +286,7 @@ impl Shared {
                 Err(NotIssued::BadCount) => return Err(Refusal::BadCount),
             };
             let mut disk = self.disk.subscribe();
-            let there = |disk: &Written| disk.standing.limit >= limit;
+            let there = |disk: &Written| disk.server_state.limit >= limit;
             let moved = disk.wait_for(|disk| there(disk) || disk.failing).await;
             if !moved.is_ok_and(|disk| there(&disk)) {
                 return Err(Refusal::NotDurable);

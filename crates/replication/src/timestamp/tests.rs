@@ -278,9 +278,10 @@ async fn a_server_that_lost_its_state_is_replaced_and_time_goes_on() {
     cluster.tell().await;
     let between = client.take(1).await.unwrap_err();
     assert_eq!(between.class(), ErrorClass::Retry, "whoever has made way serves nobody");
-    let standings: Vec<_> = cluster.servers().map(|(_, server)| server.current_state()).collect();
-    for standing in standings {
-        cluster.succession.observe(standing);
+    let server_states: Vec<_> =
+        cluster.servers().map(|(_, server)| server.current_state()).collect();
+    for server_state in server_states {
+        cluster.succession.observe(server_state);
     }
     assert_eq!(cluster.succession.change, None);
     cluster.tell().await;

@@ -31,7 +31,7 @@ pub(crate) async fn check_server(
     if !session.is_external() {
         return Ok(());
     }
-    let context = log.current_state().await.ok().and_then(|standing| standing.context);
+    let context = log.current_state().await.ok().and_then(|log_state| log_state.context);
     server::external::expect_server(session, &context.map(|it| it.server_uuid).unwrap_or_default())
         .await
 }

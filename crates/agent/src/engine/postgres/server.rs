@@ -367,9 +367,9 @@ impl Server {
 
     /// The same for a server that is a standby again, which only its WAL shows. It is a former primary from then on.
     pub(super) async fn check_origin(&self, log: &LogHandle) -> Result<Origin, Error> {
-        let standing = log.current_state().await;
-        let standing = standing.map_err(|error| Error::new(Kind::Server, error.to_string()))?;
-        let Some((tail, context)) = standing.tail.zip(standing.context) else {
+        let log_state = log.current_state().await;
+        let log_state = log_state.map_err(|error| Error::new(Kind::Server, error.to_string()))?;
+        let Some((tail, context)) = log_state.tail.zip(log_state.context) else {
             return Ok(Origin::Unknown);
         };
         let found =

@@ -174,8 +174,8 @@ impl<'a> FormerTail<'a> {
         doubt: Option<String>,
         cannot_undo: Option<String>,
     ) -> Result<Error, Error> {
-        let heard = doubt.as_ref().map(|why| format!("clients may have heard OK ({why})"));
-        let why = heard.into_iter().chain(cannot_undo.clone()).collect::<Vec<_>>().join("; ");
+        let answered = doubt.as_ref().map(|why| format!("clients may have heard OK ({why})"));
+        let why = answered.into_iter().chain(cannot_undo.clone()).collect::<Vec<_>>().join("; ");
         let (file, sql) = self.save("held").await?;
         let (rest, special) = (self.rest.clone(), self.special.clone());
         let steps = tokio::task::spawn_blocking(move || replay::steps(&rest, special));

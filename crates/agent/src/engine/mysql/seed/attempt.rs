@@ -326,7 +326,7 @@ impl Attempt<'_, '_> {
                 format!("the donor has another transaction at LSN {lsn} than the cluster's log");
             return Err(Coded::new(Code::SEED_FAILED, text));
         }
-        let standing = log.current_state().await.map_err(|error| interrupted(causes(&error)))?;
-        Ok(standing.context.map(|context| context.server_uuid).unwrap_or_default())
+        let log_state = log.current_state().await.map_err(|error| interrupted(causes(&error)))?;
+        Ok(log_state.context.map(|context| context.server_uuid).unwrap_or_default())
     }
 }

@@ -149,8 +149,8 @@ impl FromArchive {
 
 /// Where the log ends now, once that is committed.
 async fn committed_end(parts: &ReplicaParts) -> Option<wal::BinlogPosition> {
-    let standing = parts.log.current_state().await.ok()?;
-    let (tail, context) = standing.tail.zip(standing.context)?;
+    let log_state = parts.log.current_state().await.ok()?;
+    let (tail, context) = log_state.tail.zip(log_state.context)?;
     drop(parts.log.visible().wait_for(|visible| *visible >= Some(tail.lsn)).await.ok()?);
     (parts.log.reader().point_at(tail.lsn).ok()? == Some(tail)).then(|| context.position.clone())
 }

@@ -109,7 +109,7 @@ where
 
 /// Collects `hot_standby_feedback` from the other members. Runs until it is dropped with its role.
 pub(super) async fn collect_feedback(parts: SourceParts, oldest: watch::Sender<Feedback>) {
-    let (sender, heard) = watch::channel(BTreeMap::new());
+    let (sender, latest) = watch::channel(BTreeMap::new());
     tokio::spawn(for_other_servers(parts.clone(), move |member| {
         ask(parts.clone(), member, sender.clone())
     }));
@@ -118,7 +118,7 @@ pub(super) async fn collect_feedback(parts: SourceParts, oldest: watch::Sender<F
             (at.elapsed() < FEEDBACK_FOR).then_some(*feedback)
         };
         oldest.send_replace(
-            heard.borrow().values().filter_map(current).fold(Feedback::default(), Feedback::and),
+            latest.borrow().values().filter_map(current).fold(Feedback::default(), Feedback::and),
         );
         sleep(EVERY / 4).await;
     }
@@ -127,13 +127,13 @@ pub(super) async fn collect_feedback(parts: SourceParts, oldest: watch::Sender<F
 async fn ask(
     parts: SourceParts,
     member: MemberName,
-    heard: watch::Sender<BTreeMap<MemberName, (Instant, Feedback)>>,
+    latest: watch::Sender<BTreeMap<MemberName, (Instant, Feedback)>>,
 ) {
     loop {
         if let Ok(mut peer) = Peer::connect(&parts.view, &parts.identity, &member).await {
             while let Ok(feedback) = peer.ask(Inquiry::Feedback).await {
-                heard.send_modify(|heard| {
-                    heard.insert(member.clone(), (Instant::now(), feedback));
+                latest.send_modify(|latest| {
+                    latest.insert(member.clone(), (Instant::now(), feedback));
                 });
                 sleep(EVERY / 2).await;
             }
