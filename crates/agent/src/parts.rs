@@ -107,7 +107,7 @@ impl Parts {
     pub fn clear_role(&self) {
         self.shared.clear_role();
         self.applied.set(None);
-        self.freshness.shown.clear_role();
+        self.freshness.visibility.clear_role();
         drop(self.freshness.closings.take());
     }
 

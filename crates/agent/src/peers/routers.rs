@@ -50,7 +50,7 @@ pub(super) async fn serve(
     let at = Server { host: server.host.clone(), port: server.port };
     let to = to.with_deadline(SEND_TIMEOUT);
     let _reader = parts.shared.readers.enter();
-    let mut shows = parts.freshness.shown.watch();
+    let mut visible_point = parts.freshness.visibility.watch();
     let mut acknowledged = parts.applied.watch();
     let mut state = parts.shared.watch();
     let mut pause = parts.shared.router_pause.watch();
@@ -69,7 +69,7 @@ pub(super) async fn serve(
     let mut throttle = Throttle::default();
     let mut answers: JoinSet<Answer> = JoinSet::new();
     loop {
-        shows.borrow_and_update();
+        visible_point.borrow_and_update();
         let source = state.borrow_and_update().role == MemberRole::Source;
         // Before the freshness message, which must not be older than the end of a pause.
         let number = *pause.borrow_and_update();
@@ -81,7 +81,7 @@ pub(super) async fn serve(
                     sleep_until(held).await;
                 }
                 tokio::select! {
-                    _ = shows.changed() => {}
+                    _ = visible_point.changed() => {}
                     _ = state.changed() => {}
                     _ = pause.changed() => {}
                 }
@@ -121,7 +121,7 @@ impl RouterSession {
     /// The source's commit point has advanced.
     async fn advanced(&mut self, parts: &PeerParts) -> Result<(), Error> {
         if let Some(goal) = self.visibility.advanced(committed(parts), Instant::now()) {
-            parts.freshness.shown.want(goal);
+            parts.freshness.visibility.want(goal);
         }
         self.commits(parts).await
     }
@@ -165,7 +165,7 @@ impl RouterSession {
         parts: &PeerParts,
         announcement: Announcement,
     ) -> Result<(), Error> {
-        let views = Some(parts.freshness.shown.views_version());
+        let views = Some(parts.freshness.visibility.views_version());
         let announcement = Announcement { views, ..announcement };
         if self.announced.as_ref() != Some(&announcement) {
             self.to.send_json(kind::SERVER, &announcement).await?;
@@ -228,7 +228,7 @@ impl RouterSession {
                     && let Some(goal) =
                         self.visibility.request(timestamp, committed(parts), Instant::now())
                 {
-                    parts.freshness.shown.want(goal);
+                    parts.freshness.visibility.want(goal);
                 }
             }
             _ => return Err(Error::Garbage { peer: self.peer.clone() }),
@@ -270,7 +270,7 @@ fn server_freshness(parts: &PeerParts, answers: u64) -> ServerFreshness {
         let state = state.borrow();
         (state.role == MemberRole::Source, state.serves_reads(), state.granted)
     };
-    let shows = parts.freshness.shown.now();
+    let visible_point = parts.freshness.visibility.now();
     let promised = parts.log.progress().borrow().promised.map(|shipper| shipper.epoch);
     // A member is the source only of the epoch that it was granted. Without a coordinator it keeps that role even
     // after it has promised its successor's epoch.
@@ -281,15 +281,15 @@ fn server_freshness(parts: &PeerParts, answers: u64) -> ServerFreshness {
     let ceiling = if source && parts.shared.server_may_be_ahead() {
         None
     } else {
-        parts.freshness.shown.ceiling()
+        parts.freshness.visibility.ceiling()
     };
     ServerFreshness {
         answers,
         source,
         serving,
         epoch,
-        life: shows.life,
-        up_to: shows.up_to,
+        life: visible_point.life,
+        up_to: visible_point.up_to,
         ceiling,
     }
 }

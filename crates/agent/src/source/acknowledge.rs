@@ -11,7 +11,7 @@ use std::time::Duration;
 use plimsoll_node::Error;
 use plimsoll_node::cluster::{QuorumConfig, Shipper, Voter, causes};
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_node::freshness::Shown;
+use plimsoll_node::freshness::Visibility;
 use plimsoll_replication::ack::{Acknowledger, Shipped};
 use plimsoll_replication::log::{self, LogHandle, Progress};
 use plimsoll_replication::quorum::{Reported, Tracker};
@@ -87,7 +87,7 @@ pub(crate) struct AckTask {
     ack: Option<Box<dyn Ack>>,
     pub shared: Shared,
     pub applied: AppliedWatch,
-    shown: Shown,
+    visibility: Visibility,
     pub commit: watch::Sender<Option<Lsn>>,
     acknowledger: Acknowledger,
     commit_wait: CommitWait,
@@ -124,7 +124,7 @@ impl AckTask {
             ack: None,
             shared: parts.shared.clone(),
             applied: parts.applied.clone(),
-            shown: parts.freshness.shown.clone(),
+            visibility: parts.freshness.visibility.clone(),
             commit,
             acknowledger: Acknowledger::default(),
             commit_wait: CommitWait::default(),
@@ -304,7 +304,7 @@ impl AckTask {
             }
             if self.drained {
                 self.applied.set(Some((lsn, timestamp)));
-                self.shown.may_show(timestamp);
+                self.visibility.may_show(timestamp);
             }
         }
         reached(&mut self.await_release, release);

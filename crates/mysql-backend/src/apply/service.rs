@@ -7,7 +7,7 @@ use std::time::Duration;
 use plimsoll_mysql::server::{self, Session};
 use plimsoll_node::cluster::ErrorClass;
 use plimsoll_node::explain::Coded;
-use plimsoll_node::freshness::Shown;
+use plimsoll_node::freshness::Visibility;
 use plimsoll_replication::report::Applying;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -82,7 +82,7 @@ impl Applier {
         reader: LogReader,
         Seen { visible, written }: Seen,
         applied: watch::Sender<Applied>,
-        shown: Shown,
+        shown: Visibility,
     ) -> Applier {
         let (applying, busy_micros, uninterrupted, power) = Default::default();
         Applier {

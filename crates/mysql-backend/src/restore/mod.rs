@@ -14,7 +14,7 @@ use std::time::Duration;
 use plimsoll_node::Error;
 use plimsoll_node::config::ServerConfig;
 use plimsoll_node::explain::Coded;
-use plimsoll_node::freshness::Shown;
+use plimsoll_node::freshness::Visibility;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -124,7 +124,7 @@ impl Restore {
         let seen = Seen { visible, written: watch::channel(None).1 };
         let (reports, mut applied) = watch::channel(Applied::unknown());
         let applier =
-            Applier::new(options, self.log.reader.clone(), seen, reports, Shown::default());
+            Applier::new(options, self.log.reader.clone(), seen, reports, Visibility::default());
         let mut applying = Box::pin(applier.run(stop.clone()));
         let (mut blocked, mut gave_up) = (None::<(Instant, Coded)>, None);
         let exit = loop {

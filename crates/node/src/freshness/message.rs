@@ -59,7 +59,7 @@ pub struct Announcement {
     /// The agent answers [`kind::POLL`], as every agent since 0.3.0 does.
     #[serde(default)]
     pub votes: bool,
-    /// [`super::Shown::views_version`]. `None` from an agent of 0.3.0, which does not list its views.
+    /// [`super::Visibility::views_version`]. `None` from an agent of 0.3.0, which does not list its views.
     #[serde(default)]
     pub views: Option<u64>,
 }

@@ -5,7 +5,7 @@
 //! shipper through [`Closings`].
 //!
 //! `message` has the encoding, `names` the source's latest GTIDs, `closings` the requests for a closed timestamp, and
-//! `shown` the server's visible timestamps. The connections are in the agent's `routers` and the router's `fleet`.
+//! `visibility` the server's visible timestamps. The connections are in the agent's `routers` and the router's `fleet`.
 //!
 //! Memory is bounded whatever routers do ([`names::KEPT`], [`closings::WAITING_MAX`]), and a shipper never waits for a
 //! router.
@@ -13,17 +13,17 @@
 pub mod closings;
 pub mod message;
 pub mod names;
-pub mod shown;
+pub mod visibility;
 
 pub(crate) use closings::Closings;
 pub use names::{Named, Names};
-pub use shown::{Shown, Shows};
+pub use visibility::{Visibility, VisiblePoint};
 
 /// What an agent keeps for routers, shared by its parts. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Freshness {
     /// What is visible on this member's server.
-    pub shown: Shown,
+    pub visibility: Visibility,
     /// The newest transactions of its epoch.
     pub names: Names,
     /// Requests for the shipper to close a timestamp.

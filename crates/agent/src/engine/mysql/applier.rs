@@ -3,7 +3,7 @@
 use plimsoll_mysql_backend::apply::{Applied, Applier, ApplierOptions, Exit, Limits, Seen};
 use plimsoll_node::Error;
 use plimsoll_node::config::AgentServer;
-use plimsoll_node::freshness::Shown;
+use plimsoll_node::freshness::Visibility;
 use plimsoll_replication::log::LogHandle;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -32,9 +32,9 @@ pub(crate) async fn apply_through(
     let (_visible, watched) = watch::channel(Some(last));
     let (applied_to, mut applied) = watch::channel(Applied::unknown());
     let options = applier_options(shared, server);
-    let shown = Shown::default();
+    let visibility = Visibility::default();
     let seen = Seen { visible: watched, written: watch::channel(None).1 };
-    let applier = Applier::new(options, log.reader().clone(), seen, applied_to, shown);
+    let applier = Applier::new(options, log.reader().clone(), seen, applied_to, visibility);
     let stop = CancellationToken::new();
     let mut applying = Box::pin(applier.run(stop.clone()));
     let reached = applied.wait_for(|applied| applied.lsn >= Some(last));

@@ -106,7 +106,7 @@ impl ApplierThread {
             parts.log.reader().clone(),
             Seen { visible, written },
             applied_to,
-            parts.freshness.shown.clone(),
+            parts.freshness.visibility.clone(),
         )
         .checked_by(self.power.clone())
         .noting_ddl_in(self.views.clone())

@@ -45,7 +45,7 @@ pub(crate) async fn ask_server(parts: &MysqlParts, inquiry: Inquiry) -> Result<V
         return Ok(json!(accounts));
     }
     if let Inquiry::Views = inquiry {
-        let life = parts.freshness.shown.now().life;
+        let life = parts.freshness.visibility.now().life;
         let listing = parts.applier.views.list(life, yielding_session(&server.connection));
         return Ok(json!(Box::pin(listing).await?));
     }

@@ -6,7 +6,7 @@ use plimsoll_node::Error;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{ErrorClass, MemberName, causes};
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_node::freshness::{Named, Shows};
+use plimsoll_node::freshness::{Named, VisiblePoint};
 use plimsoll_replication::timestamp;
 use wal::{Body, LogPoint, Lsn, Timestamp};
 
@@ -24,7 +24,7 @@ impl<S: Source> EpochContext<'_, S> {
     pub(super) fn begin_freshness(&self) {
         let life = u64::from(self.grant.shipper.epoch.get());
         self.parts.freshness.names.begin();
-        self.parts.freshness.shown.set(Shows { life, up_to: None });
+        self.parts.freshness.visibility.set(VisiblePoint { life, up_to: None });
     }
 
     /// Takes timestamps for the next `count` records. The first of them answers the routers that wait for a closed

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 use plimsoll_mysql::server::{Flavor, Session};
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::ServerConfig;
-use plimsoll_node::freshness::Shown;
+use plimsoll_node::freshness::Visibility;
 use plimsoll_replication::report::Applying;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -60,7 +60,7 @@ pub(crate) struct Parts {
     pub visible: watch::Receiver<Option<Lsn>>,
     /// The last record that is written here, committed or not.
     pub written: watch::Receiver<Option<Lsn>>,
-    pub shown: Shown,
+    pub shown: Visibility,
     pub views: Views,
     pub applying: watch::Sender<Applying>,
     /// The time that it has worked at its limit.

@@ -13,7 +13,7 @@ use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::{ErrorClass, causes};
 use plimsoll_node::config::{AgentServer, ServerConfig};
 use plimsoll_node::explain::{Code, Coded};
-use plimsoll_node::freshness::Shows;
+use plimsoll_node::freshness::VisiblePoint;
 use plimsoll_replication::report::phase::APPLIER_STOPPED;
 use plimsoll_replication::report::{Durability, MemberRole};
 use tokio::time::Instant;
@@ -217,7 +217,7 @@ fn report_applied(
     reported: &mut Option<(ApplierState, bool)>,
 ) {
     parts.applied.set(applied.lsn.zip(applied.timestamp));
-    parts.freshness.shown.set(Shows { life: applied.life, up_to: applied.timestamp });
+    parts.freshness.visibility.set(VisiblePoint { life: applied.life, up_to: applied.timestamp });
     let serving = applied.state == ApplierState::Running && applied.lsn.is_some();
     if reported.as_ref().is_some_and(|reported| *reported == (applied.state.clone(), serving)) {
         return;

@@ -27,7 +27,7 @@ pub(crate) async fn run(parts: &SeedParts, server: &AgentServer) {
     while let Some(request) = parts.requests.pending() {
         // Without an applied LSN, this member and all others keep their logs from here on.
         parts.applied.set(None);
-        parts.freshness.shown.clear_role();
+        parts.freshness.visibility.clear_role();
         parts
             .shared
             .change(|state| (state.serving, state.in_role.is_former_source) = (false, false));

@@ -13,7 +13,7 @@ use plimsoll_mysql::server::{Flavor, Session, quote, text};
 use plimsoll_mysql_backend::snapshot_position::xa_commit::Unfinished;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::ServerConfig;
-use plimsoll_node::freshness::{Named, Shows};
+use plimsoll_node::freshness::{Named, VisiblePoint};
 use tokio::time::{sleep, timeout};
 use wal::{Gtid, Timestamp};
 
@@ -31,11 +31,11 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs until it is dropped with its role.
 pub(crate) async fn run(parts: MysqlParts, server: ServerConfig) {
-    let shown = &parts.freshness.shown;
-    let mut wanted = shown.wanted();
+    let visibility = &parts.freshness.visibility;
+    let mut wanted = visibility.wanted();
     let mut session = None;
     loop {
-        let more = wanted.wait_for(|wanted| *wanted > shown.now().up_to);
+        let more = wanted.wait_for(|wanted| *wanted > visibility.now().up_to);
         let goal = match timeout(IDLE, more).await {
             Ok(Ok(goal)) => *goal,
             Ok(Err(_)) => return,
@@ -85,7 +85,7 @@ async fn find_out(
     }
     if released().is_some_and(|now| now.epoch == epoch) {
         let life = u64::from(epoch.get());
-        parts.freshness.shown.set(Shows { life, up_to: Some(timestamp) });
+        parts.freshness.visibility.set(VisiblePoint { life, up_to: Some(timestamp) });
     }
     Ok(())
 }

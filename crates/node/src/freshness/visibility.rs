@@ -8,38 +8,38 @@ use wal::Timestamp;
 
 /// The visible timestamp within one generation of a server's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Shows {
+pub struct VisiblePoint {
     /// The generation. Within one generation the data only grows. 0 if unknown.
     pub life: u64,
     /// Everything committed up to here is visible.
     pub up_to: Option<Timestamp>,
 }
 
-/// The current [`Shows`], and an upper bound: nothing later than the ceiling is visible.
+/// The current [`VisiblePoint`], and an upper bound: nothing later than the ceiling is visible.
 #[derive(Debug, Clone, Default)]
-pub struct Shown {
-    shows: watch::Sender<Shows>,
+pub struct Visibility {
+    point: watch::Sender<VisiblePoint>,
     wanted: watch::Sender<Option<Timestamp>>,
     ceiling: Arc<AtomicU64>,
     view_changes: Arc<AtomicU64>,
 }
 
-impl Shown {
+impl Visibility {
     /// Notifies watchers only if the value has changed.
-    pub fn set(&self, shows: Shows) {
-        self.shows.send_if_modified(|now| {
-            let changed = *now != shows;
-            *now = shows;
+    pub fn set(&self, point: VisiblePoint) {
+        self.point.send_if_modified(|now| {
+            let changed = *now != point;
+            *now = point;
             changed
         });
     }
 
-    pub fn now(&self) -> Shows {
-        *self.shows.borrow()
+    pub fn now(&self) -> VisiblePoint {
+        *self.point.borrow()
     }
 
-    pub fn watch(&self) -> watch::Receiver<Shows> {
-        self.shows.subscribe()
+    pub fn watch(&self) -> watch::Receiver<VisiblePoint> {
+        self.point.subscribe()
     }
 
     /// To be called *before* the server is given anything up to `timestamp`.
@@ -71,7 +71,7 @@ impl Shown {
         });
     }
 
-    /// The highest timestamp passed to [`Shown::want`], for the task that checks it.
+    /// The highest timestamp passed to [`Visibility::want`], for the task that checks it.
     pub fn wanted(&self) -> watch::Receiver<Option<Timestamp>> {
         self.wanted.subscribe()
     }
@@ -79,7 +79,7 @@ impl Shown {
     /// Forgets what is visible, when the member changes its role.
     pub fn clear_role(&self) {
         self.wanted.send_replace(None);
-        self.set(Shows::default());
+        self.set(VisiblePoint::default());
     }
 }
 
@@ -89,16 +89,19 @@ mod tests {
 
     #[test]
     fn the_ceiling_and_the_wanted_timestamp_only_grow() {
-        let (shown, at) = (Shown::default(), |counter| Timestamp::new(counter, 0));
-        assert_eq!(shown.ceiling(), None);
+        let (visibility, at) = (Visibility::default(), |counter| Timestamp::new(counter, 0));
+        assert_eq!(visibility.ceiling(), None);
         for counter in [5, 9, 7] {
-            shown.may_show(at(counter).unwrap());
-            shown.want(at(counter).unwrap());
+            visibility.may_show(at(counter).unwrap());
+            visibility.want(at(counter).unwrap());
         }
-        assert_eq!((shown.ceiling(), *shown.wanted().borrow()), (at(9), at(9)));
-        shown.set(Shows { life: 3, up_to: at(4) });
-        shown.clear_role();
-        assert_eq!((shown.now(), *shown.wanted().borrow()), (Shows::default(), None));
-        assert_eq!(shown.ceiling(), at(9), "the server still has it");
+        assert_eq!((visibility.ceiling(), *visibility.wanted().borrow()), (at(9), at(9)));
+        visibility.set(VisiblePoint { life: 3, up_to: at(4) });
+        visibility.clear_role();
+        assert_eq!(
+            (visibility.now(), *visibility.wanted().borrow()),
+            (VisiblePoint::default(), None)
+        );
+        assert_eq!(visibility.ceiling(), at(9), "the server still has it");
     }
 }
