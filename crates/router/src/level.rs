@@ -194,7 +194,7 @@ pub enum BadReadOptions {
 
 impl BadReadOptions {
     pub fn code(&self) -> Code {
-        Code::WISH
+        Code::CONSISTENCY_OPTION
     }
 }
 

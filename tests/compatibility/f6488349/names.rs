@@ -286,7 +286,7 @@ pub const CODES: &[(plimsoll::explain::Code, &str)] = &[
     (plimsoll::explain::Code::ROUTER_KILL, "PLM849"),
     (plimsoll::explain::Code::ROUTER_IDLE, "PLM850"),
     (plimsoll::explain::Code::ROUTER_UNREPLICATED, "PLM851"),
-    (plimsoll::explain::Code::WISH, "PLM860"),
+    (plimsoll::explain::Code::CONSISTENCY_OPTION, "PLM860"),
     (plimsoll::explain::Code::QUERY_STATEMENT, "PLM861"),
     (plimsoll::explain::Code::QUERY_SERVER, "PLM862"),
     (plimsoll::explain::Code::QUERY_CONNECTION, "PLM863"),
