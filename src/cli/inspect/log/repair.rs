@@ -125,6 +125,6 @@ async fn fetch_from(
 ) -> anyhow::Result<(MemberName, RepairedSegment)> {
     let connection = wire::connect(address, identity, PeerRole::Member, CONNECT).await?;
     let name = MemberName::new(connection.peer().name.clone())?;
-    let mended = ship::mend::receive(connection, &name, damage).await?;
+    let mended = ship::repair::receive(connection, &name, damage).await?;
     Ok((name, mended))
 }
