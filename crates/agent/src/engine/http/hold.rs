@@ -28,7 +28,7 @@ use crate::engine::Engine;
 const APPLY_WITHIN: Duration = Duration::from_millis(200);
 /// A server that does not answer in this time is asked again at the next renewal.
 const CHECK_WITHIN: Duration = Duration::from_secs(2);
-/// In one answer.
+/// The most XA events in one answer.
 const EVENTS_MAX: usize = 20_000;
 
 /// One step of a hold.

@@ -20,7 +20,7 @@ pub(super) async fn guard(State(parts): State<Parts>, request: Request, next: Ne
     }
 }
 
-/// Also while no coordinator is reachable.
+/// Works even while no coordinator is reachable.
 fn has_postgres_source(parts: &Parts) -> bool {
     parts.config.postgres_server().is_some()
         || parts.view.borrow().as_ref().is_some_and(|view| view.log_format.is_postgres())

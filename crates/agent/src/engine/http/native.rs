@@ -33,7 +33,7 @@ pub(super) async fn native(
     if engine.parts.config.server_connection().is_none() {
         return refuse(StatusCode::CONFLICT, Code::WRONG_MEMBER, "a witness has no server");
     }
-    // What has begun comes to its end, also where nobody waits for it any more.
+    // The step runs to its end, even if the client disconnects.
     let done = tokio::spawn(async move { Box::pin(answer(&engine, ask)).await });
     match done.await.unwrap_or(Err(Error::task_failed())) {
         Ok(answer) => answer,

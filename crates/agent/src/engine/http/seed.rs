@@ -18,9 +18,9 @@ use crate::engine::{Backend, Engine, postgres};
 use crate::parts::Parts;
 use crate::replica::seed_request::SeedOptions;
 
-/// Bytes per second.
+/// The lowest rate limit, in bytes per second.
 const RATE_MIN: u64 = 1024;
-/// For each of the few statements that list the databases.
+/// The timeout of each statement that lists the databases.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn start(

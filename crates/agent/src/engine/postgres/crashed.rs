@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::server::Server;
 
-/// Before each attempt. A service manager that restarts the server comes first, and so does a failover.
+/// The delay before each start, so that a service manager or a failover can act first.
 const DELAY: Duration = Duration::from_secs(5);
 
 /// Lives as long as a role.
@@ -47,7 +47,7 @@ impl Restarter {
                 tracing::info!("starting the crashed standby");
                 return directory.start().await;
             }
-            // Whoever has a primary that commits by itself also decides when it starts.
+            // Starting a primary whose COMMITs do not wait for the agent is left to the operator.
             if directory.commits_would_wait().await {
                 return server.start_as_standby().await;
             }

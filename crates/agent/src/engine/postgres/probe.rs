@@ -17,7 +17,7 @@ use crate::health::doubted::{self, at};
 use crate::state::{Shared, Topic};
 
 const POLL: Duration = Duration::from_millis(200);
-/// After a refused login, which the server logs.
+/// The pause after a refused login, because the server logs each one.
 const AFTER_REFUSAL: Duration = Duration::from_secs(10);
 
 /// Probes whichever server the coordinator doubts, until `stop`.
@@ -51,7 +51,7 @@ async fn probe(parts: &HealthParts, own: &Server, address: String) {
     }
 }
 
-/// Raised in place of the source's agent, for as long as that is silent.
+/// The alarm about the source's slot, which this member raises while the source's agent is silent.
 struct SlotAlarm<'a> {
     shared: &'a Shared,
     raised: bool,

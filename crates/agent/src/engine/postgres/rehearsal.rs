@@ -30,7 +30,7 @@ pub(crate) struct PostgresLogins {
     pub database: String,
     pub data_directory: PathBuf,
     pub shared: Shared,
-    /// At this member's server, between the two steps of a round.
+    /// A session at this member's server, kept between the two steps of a round.
     pub session: Option<Session>,
 }
 

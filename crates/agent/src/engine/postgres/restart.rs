@@ -18,7 +18,7 @@ use super::shutdown;
 use super::stored::Step;
 use crate::replica::ReplicaParts;
 
-/// The command pauses failover just before its request.
+/// How long to wait for the failover pause, which the command sets just before its request.
 const PAUSE_ARRIVES: Duration = Duration::from_secs(2);
 
 /// What a restart of a PostgreSQL server would change.

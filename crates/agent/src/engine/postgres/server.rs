@@ -30,9 +30,9 @@ use crate::health::doubted::at;
 /// `wal_retrieve_retry_interval`, in milliseconds. With the default of 5 s, a standby would be out of service for that
 /// long after each restart of its agent.
 const RETRY_MILLIS: &str = "500";
-/// For a standby's next attempt to connect.
+/// How long to wait for a standby's next attempt to connect.
 const ASKS_WITHIN: Duration = Duration::from_secs(6);
-/// For a standby that gets WAL to accept logins after its start.
+/// How long a standby that gets WAL may take to accept logins after its start.
 const OPENS_WITHIN: Duration = Duration::from_secs(5);
 
 /// Clones share everything.
@@ -93,7 +93,7 @@ impl Server {
         &self.directory.config
     }
 
-    /// Those of the data and the WAL, which need space.
+    /// The data and WAL directories, which need free space.
     pub fn directories(&self) -> Vec<std::path::PathBuf> {
         let data = &self.config().data_directory;
         vec![data.clone(), data.join("pg_wal")]
@@ -304,7 +304,7 @@ impl Server {
         .await
     }
 
-    /// Compares the place of this server with the log.
+    /// Compares this server's timeline and WAL position with the log.
     pub(super) fn judge(&self, place: (u32, u64), log: &Timeline) -> Verdict {
         if self.stored.borrow().overwrites {
             return Verdict::SameNumber;

@@ -13,9 +13,9 @@ use super::server::Server;
 use super::stored::Step;
 use crate::state::Shared;
 
-/// For logical consumers to confirm their last changes, and for the archiver.
+/// How long to wait for logical consumers to confirm their last changes, and for the archiver.
 const CONSUMERS: Duration = Duration::from_secs(5);
-/// Of [`CONSUMERS`], for the shutdown to begin.
+/// How many periods of [`CONSUMERS`] to wait for the shutdown to begin.
 const LATE_ROUNDS: u32 = 12;
 /// A shutdown without the quorum is left alone for at least this long.
 const GRACE: Duration = Duration::from_secs(3);
@@ -23,7 +23,7 @@ const GRACE: Duration = Duration::from_secs(3);
 /// when the successor has just closed this server.
 const ROUNDS_MAX: u32 = 4;
 
-/// Before a shutdown that the agent begins. Debezium, for one, confirms nothing while its tables are quiet.
+/// Call before the agent begins a shutdown. Debezium, for one, confirms nothing while its tables are quiet.
 pub(super) async fn limit_wait_for_consumers(
     server: &Server,
     session: &Session,

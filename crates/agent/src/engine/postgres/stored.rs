@@ -86,7 +86,7 @@ pub(crate) enum Tail {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Step {
-    /// The agent stops the server, and owes it a start as a standby.
+    /// The agent stops the server, and must then start it as a standby.
     Stopped,
     /// `pg_rewind` may have begun. The server cannot start.
     Rewinding,

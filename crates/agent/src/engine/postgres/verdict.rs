@@ -1,4 +1,4 @@
-//! Compares a server's place in the WAL with the log's history. Pure.
+//! Compares a server's position in the WAL with the log's history. Pure.
 
 use plimsoll_postgres::timeline::Timeline;
 use plimsoll_postgres::{Error, Kind};

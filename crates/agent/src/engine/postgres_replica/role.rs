@@ -20,7 +20,7 @@ use crate::replica::relay::{LogProgress, Relay};
 use crate::replica::seed_request::Request;
 use crate::state::{AppliedTables, Topic};
 
-/// Between attempts to start a rebuild.
+/// The pause between attempts to start a rebuild.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Applies what is visible until `stop`. Each request for a rebuild starts a new applier.

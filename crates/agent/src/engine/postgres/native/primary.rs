@@ -15,7 +15,7 @@ use crate::engine::postgres::former_settings::{self as settings, NAMES};
 use crate::engine::postgres::server::Server;
 use crate::state::Attachment;
 
-/// For the source role to end.
+/// How long to wait for the source role to end.
 const ROLE_ENDS: Duration = Duration::from_secs(30);
 /// A standby that has just connected reports `catchup` for a moment.
 const STREAMING_ATTEMPTS: u32 = 30;

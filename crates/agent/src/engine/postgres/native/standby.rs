@@ -20,7 +20,7 @@ use crate::engine::postgres::replica::takeover::STAYS_SYNCHRONOUS;
 use crate::engine::postgres::server::Server;
 use crate::engine::postgres::stored::NativeSlot;
 
-/// For each of three steps, within the command's 180 s.
+/// The timeout of each of three steps, within the command's 180 s.
 const STEP: Duration = Duration::from_secs(50);
 const POLL: Duration = Duration::from_millis(50);
 

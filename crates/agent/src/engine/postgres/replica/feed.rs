@@ -83,7 +83,7 @@ async fn bind(server: &Server) -> Result<(UnixListener, u32), Error> {
         return Err(Error::new(Kind::Unfit, why));
     }
     let bind = || {
-        // One that stays makes the bind fail.
+        // A leftover socket file makes the bind fail.
         let _ = fs::remove_file(&path);
         let listener = UnixListener::bind(&path)?;
         fs::set_permissions(&path, Permissions::from_mode(0o600))?;

@@ -11,7 +11,7 @@ use crate::replica::{ReplicaParts, repair_limit};
 
 /// The archive may only be unreachable or behind, and an empty directory may be about to be restored.
 const LASTS: Duration = Duration::from_secs(30);
-/// How a server that exits says that its files are corrupt.
+/// PostgreSQL's messages when it exits because its files are corrupt.
 const CORRUPT: [&str; 7] = [
     "could not locate a valid checkpoint record",
     "could not locate required checkpoint record",

@@ -337,7 +337,7 @@ impl Seed<'_> {
             let (start, end) = Box::pin(directory.resume_backup(&session, places, progress))
                 .await
                 .map_err(|error| {
-                    // Only a lost connection is worth any number of attempts.
+                    // Only a lost connection is retried without limit.
                     if session.is_closed() { error } else { Error::new(Kind::Program, error.text) }
                 })?;
             if session.holds("SELECT current_setting('data_checksums')::bool").await? {

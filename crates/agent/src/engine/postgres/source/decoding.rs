@@ -13,7 +13,7 @@ use super::skipping;
 use crate::state::Mode;
 
 const POLL: Duration = Duration::from_millis(250);
-/// For a consumer to release its slot.
+/// How long to wait for a consumer to release its slot.
 const RELEASE: Duration = Duration::from_secs(1);
 /// The first version that can make a logical slot wait.
 const CAN_WAIT: u32 = 17;

@@ -20,7 +20,7 @@ use crate::engine::postgres::stored::Tail;
 use crate::state::Mode;
 
 const POLL: Duration = Duration::from_millis(250);
-/// After a refused login, which the server logs.
+/// The pause after a refused login, because the server logs each one.
 const AFTER_REFUSAL: Duration = Duration::from_secs(10);
 /// Counted in polls, so that a host that was suspended first has time to reconnect.
 const CUT_OFF_POLLS: u32 = 20;

@@ -21,7 +21,7 @@ const LOGGED: Duration = Duration::from_secs(1);
 /// For the view that names the successor, which ends this role.
 const SUCCESSOR: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(50);
-/// A shutdown that takes longer is looked at this often.
+/// How often a slow shutdown is checked.
 const SLOW: Duration = Duration::from_millis(250);
 /// `/v1/role` fails for so long before the shutdown. Clients that poll it finish their writes, and hold back new ones.
 const DRAIN: Duration = Duration::from_millis(400);

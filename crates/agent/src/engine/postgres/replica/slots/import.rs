@@ -14,7 +14,7 @@ use crate::engine::postgres::server::Server;
 use crate::engine::postgres::stored::SlotOrigin;
 use crate::replica::ReplicaParts;
 
-/// For the quorum. The standby's start waits meanwhile.
+/// How long to wait for the quorum. The standby's start waits meanwhile.
 const WITHIN: Duration = Duration::from_secs(3);
 
 /// A failure only leaves slots missing, which the running standby reports.
