@@ -105,7 +105,7 @@ fn update_report(parts: &CoordinatorParts) {
         serving,
         waiting_for: state.in_epoch.waiting_for,
         shortened: state.in_epoch.shortened.into_iter().collect(),
-        state: hold.map_or(state.phase, str::to_owned),
+        state: hold.unwrap_or(state.phase.as_str()).to_owned(),
         alarms,
         protection,
         reasons: reasons.unwrap_or_default(),

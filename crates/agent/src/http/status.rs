@@ -159,7 +159,7 @@ pub(super) async fn role(
         && !state.in_role.shuts_down
         && state.in_role.drains_until.is_none_or(|until| until < tokio::time::Instant::now());
     let status = if right && alive { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    (status, Json(RoleCheck { role: state.role, state: state.phase, stale })).into_response()
+    (status, Json(RoleCheck { role: state.role, state: state.phase.into(), stale })).into_response()
 }
 
 /// A member that was cut off during its removal learns of it only from the refusal.

@@ -11,6 +11,7 @@ use tokio::sync::{Notify, watch};
 
 use super::acknowledged::AckState;
 use super::alarm::{Lifetime, Topic};
+use super::phase::Phase;
 use super::readers::Readers;
 use super::router_pause::RouterPause;
 use super::status::{AgentState, EpochState, ProtectionState, RoleState};
@@ -65,7 +66,7 @@ impl Shared {
     }
 
     fn of_member(name: MemberName, role: MemberRole) -> Shared {
-        let state = watch::Sender::new(AgentState::new(name, role, UNDECIDED.to_owned()));
+        let state = watch::Sender::new(AgentState::new(name, role, UNDECIDED.into()));
         let (ack_state, damage, suspicion, readers) = Default::default();
         Shared {
             state,
@@ -146,11 +147,11 @@ impl Shared {
         });
     }
 
-    pub fn phase(&self, role: MemberRole, phase: impl Into<String>) {
+    pub fn phase(&self, role: MemberRole, phase: impl Into<Phase>) {
         let phase = phase.into();
         self.change(|state| {
             if state.phase != phase {
-                tracing::info!(phase, "phase");
+                tracing::info!(phase = phase.as_str(), "phase");
             }
             state.role = role;
             state.phase = phase;

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::alarm::Topic;
 use super::eligibility::Decision;
+use super::phase::Phase;
 
 /// The state of an agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
@@ -22,7 +23,8 @@ pub(crate) struct AgentState {
     pub name: MemberName,
     pub role: MemberRole,
     /// What the agent is doing.
-    pub phase: String,
+    #[schemars(with = "String")]
+    pub phase: Phase,
     /// Active alarms, by topic.
     pub alarms: BTreeMap<Topic, Coded>,
     /// The server is writable as the source, or serves reads as a replica.
@@ -179,7 +181,7 @@ impl ProtectionState {
 }
 
 impl AgentState {
-    pub(super) fn new(name: MemberName, role: MemberRole, phase: String) -> AgentState {
+    pub(super) fn new(name: MemberName, role: MemberRole, phase: Phase) -> AgentState {
         AgentState {
             name,
             role,

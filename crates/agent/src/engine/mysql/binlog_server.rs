@@ -140,7 +140,7 @@ impl Member for MysqlParts {
             MemberRole::Source if state.serves_reads() => Ok(Role::Source),
             MemberRole::Replica if state.serves_reads() => Ok(Role::Replica),
             _ => {
-                let why = state.in_doubt().map_or(&state.phase, |finding| &finding.text);
+                let why = state.in_doubt().map_or(state.phase.as_str(), |finding| &finding.text);
                 Err(format!("{} cannot give a binlog position now: {why}", state.name))
             }
         }

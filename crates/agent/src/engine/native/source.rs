@@ -11,14 +11,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::NativeParts;
 use super::request::refused;
-use crate::state::{Attachment, Mode, Topic};
+use crate::state::{Attachment, Mode, Phase, Topic};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// An epoch begins within seconds where it can.
 const BEGINS: Duration = Duration::from_secs(30);
-
-/// The phase of a source that the agent leaves alone.
-pub(crate) const HANDED_BACK: &str = "handed back to native replication";
 
 /// How many servers must have applied a transaction before its COMMIT returns; 0 where it waits for none.
 pub(crate) fn appliers(parts: &NativeParts) -> usize {
@@ -71,7 +68,7 @@ pub(crate) async fn leave_alone(
     parts: NativeParts,
     cancellation: CancellationToken,
 ) -> Result<(), Error> {
-    parts.shared.phase(MemberRole::Source, HANDED_BACK);
+    parts.shared.phase(MemberRole::Source, Phase::Detached);
     let text = "the server was handed back to native replication: its COMMITs wait for no quorum. \
                 Run `plimsoll attach` to attach it again, or stop the agents";
     parts.shared.alarm(Topic::Source, Some(Coded::new(Code::HANDED_BACK, text)));

@@ -47,9 +47,9 @@ pub(crate) async fn reading_session(
 pub(super) fn healthy_role(parts: &SnapshotParts) -> Result<MemberRole, Error> {
     let state = parts.shared.now();
     let why = match state.in_doubt() {
-        Some(finding) => &finding.text,
+        Some(finding) => finding.text.as_str(),
         None if state.serving => return Ok(state.role),
-        None => &state.phase,
+        None => state.phase.as_str(),
     };
     let denied =
         |alarm: &&Coded| [Code::SERVER_LOGIN, Code::SERVER_PRIVILEGE].contains(&alarm.code);

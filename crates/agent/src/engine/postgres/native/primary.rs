@@ -10,10 +10,10 @@ use tokio::time::{sleep, timeout};
 
 use crate::engine::native::NativeParts;
 use crate::engine::native::request::{NativePosition, refused};
-use crate::engine::native::source::{HANDED_BACK, appliers, held, is_shipped, restart_epoch};
+use crate::engine::native::source::{appliers, held, is_shipped, restart_epoch};
 use crate::engine::postgres::former_settings::{self as settings, NAMES};
 use crate::engine::postgres::server::Server;
-use crate::state::Attachment;
+use crate::state::{Attachment, Phase};
 
 /// How long to wait for the source role to end.
 const ROLE_ENDS: Duration = Duration::from_secs(30);
@@ -102,7 +102,7 @@ async fn ack_state(parts: &NativeParts, server: &Server) -> Result<Session, Erro
         parts.attachment.take(Attachment::Detached)?;
     }
     let mut state = parts.shared.watch();
-    if timeout(ROLE_ENDS, state.wait_for(|now| now.phase == HANDED_BACK)).await.is_err() {
+    if timeout(ROLE_ENDS, state.wait_for(|now| now.phase == Phase::Detached)).await.is_err() {
         refused::<()>("the agent still reads the WAL: retry")?;
     }
     let session = Session::connect(server.config()).await?;

@@ -15,10 +15,9 @@ use crate::engine::native::NativeParts;
 use crate::engine::native::request::{Upstream, refused};
 use crate::engine::postgres::former_settings as settings;
 use crate::engine::postgres::replica::slots::sync::drop_copies;
-use crate::engine::postgres::replica::standby::DETACHED;
-use crate::engine::postgres::replica::takeover::STAYS_SYNCHRONOUS;
 use crate::engine::postgres::server::Server;
 use crate::engine::postgres::stored::NativeSlot;
+use crate::state::Phase;
 
 /// The timeout of each of three steps, within the command's 180 s.
 const STEP: Duration = Duration::from_secs(50);
@@ -77,7 +76,7 @@ pub(crate) async fn follow(
     server.store(|stored| stored.detached = true)?;
     let switch = async {
         let mut agent = parts.shared.watch();
-        if timeout(STEP, agent.wait_for(|now| now.phase == DETACHED)).await.is_err() {
+        if timeout(STEP, agent.wait_for(|now| now.phase == Phase::Detached)).await.is_err() {
             refused::<()>(format!("the agent of {name} is still busy with its server: retry"))?;
         }
         if State::read(&session).await?.primary_conninfo != server.conninfo() {
@@ -186,7 +185,7 @@ async fn until(session: &Session, condition: &str, otherwise: &str) -> Result<()
 pub(crate) async fn take(parts: &NativeParts, server: &Server) -> Result<String, Error> {
     let (name, mut agent) = (&parts.config.name, parts.shared.watch());
     server.store(|stored| stored.detached = false)?;
-    let settled = agent.wait_for(|now| now.serving || now.phase == STAYS_SYNCHRONOUS);
+    let settled = agent.wait_for(|now| now.serving || now.phase == Phase::NativeSynchronous);
     let settled = timeout(STEP, settled).await.is_ok();
     let now = parts.shared.now();
     if !settled {

@@ -27,7 +27,7 @@ use crate::engine::postgres::stored::Tail;
 use crate::engine::postgres::verdict::Verdict;
 use crate::health::disk_space;
 use crate::replica::ReplicaParts;
-use crate::state::Topic;
+use crate::state::{Phase, Topic};
 
 const POLL: Duration = Duration::from_millis(250);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -37,9 +37,6 @@ const FACTS_EVERY: Duration = Duration::from_secs(5);
 const ALARM_DELAY: Duration = Duration::from_secs(2);
 /// A shorter `recovery_min_apply_delay` is like ordinary lag.
 const DELAYED_MILLIS: i64 = 1000;
-
-/// The phase of a standby that the agent leaves alone.
-pub(crate) const DETACHED: &str = "handed back to native replication";
 
 /// Runs the replica role until `stop`.
 pub(crate) async fn run(
@@ -80,7 +77,7 @@ pub(crate) async fn run(
 /// Never returns.
 async fn leave_alone(parts: &ReplicaParts) {
     parts.shared.change(|state| state.serving = false);
-    parts.shared.phase(MemberRole::Replica, DETACHED);
+    parts.shared.phase(MemberRole::Replica, Phase::Detached);
     let text = "the standby was handed back to native replication: run `plimsoll attach` to attach it again, or stop its agent";
     parts.shared.alarm(Topic::Applier, Some(Coded::new(Code::NATIVE_REPLICATION, text)));
     std::future::pending::<()>().await;
@@ -171,7 +168,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    fn show(&self, phase: &str, error: Option<&Error>) {
+    fn show(&self, phase: impl Into<Phase>, error: Option<&Error>) {
         let shared = &self.rejoin.parts.shared;
         shared.phase(MemberRole::Replica, phase);
         let error = error.filter(|error| {

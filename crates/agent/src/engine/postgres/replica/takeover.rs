@@ -15,21 +15,19 @@ use crate::engine::postgres::server::Server;
 use crate::engine::postgres::stored::{NativeSlot, Stored};
 use crate::health::doubted::at;
 use crate::replica::ReplicaParts;
+use crate::state::Phase;
 
 /// Between two checks of a standby that stays native. Each is a login at the source.
 const RECHECK: Duration = Duration::from_secs(2);
 /// Between attempts to drop a slot at a server that may be gone for good.
 const RETRY_MAX: Duration = Duration::from_secs(600);
 
-/// The phase of a native standby that the source's COMMITs may wait for.
-pub(crate) const STAYS_SYNCHRONOUS: &str =
-    "replicating natively, because the source may have synchronous standbys";
 const TOO_OLD: &str = "replicating natively until the log has its position";
 const FAILOVER_SLOTS: &str = "replicating natively, because logical failover slots depend on that";
 
 /// A standby keeps its own stream for now.
 pub(super) struct Stays {
-    pub phase: &'static str,
+    pub phase: Phase,
     /// What an operator must change.
     pub alarm: Option<Error>,
 }
@@ -47,7 +45,7 @@ pub(super) async fn take_over(
             (parts.log.reader().clone(), log.clone(), log.system.segment_start(state.lsn));
         let found = tokio::task::spawn_blocking(move || timeline.find(&reader, start)).await;
         if !matches!(found, Ok(Ok(Some(_)))) || server.standby.borrow().error.is_some() {
-            return Ok(Some(Stays { phase: TOO_OLD, alarm: None }));
+            return Ok(Some(Stays { phase: TOO_OLD.into(), alarm: None }));
         }
         if let Some(stays) = Box::pin(is_needed_by_source(parts, server, &facts)).await {
             sleep(RECHECK).await;
@@ -77,9 +75,9 @@ async fn is_needed_by_source(parts: &ReplicaParts, server: &Server, own: &Facts)
     match read.await {
         Ok((facts, state)) if state.standby_names.is_empty() || state.names_agent() => {
             let alarm = checks::free_of_failover_slots(own, &facts).err()?;
-            Some(Stays { phase: FAILOVER_SLOTS, alarm: Some(alarm) })
+            Some(Stays { phase: FAILOVER_SLOTS.into(), alarm: Some(alarm) })
         }
-        _ => Some(Stays { phase: STAYS_SYNCHRONOUS, alarm: None }),
+        _ => Some(Stays { phase: Phase::NativeSynchronous, alarm: None }),
     }
 }
 
