@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use plimsoll_mysql_backend::feed::snapshot::export::Export;
 use plimsoll_mysql_backend::seed::Download;
-use plimsoll_mysql_backend::verify::same_data;
+use plimsoll_mysql_backend::snapshot_position::same_data;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::PostgresConfig;
 use plimsoll_node::explain::{Code, Coded};

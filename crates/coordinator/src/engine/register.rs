@@ -122,7 +122,10 @@ impl Engine {
 
     /// Excludes the logs that a source has found shortened.
     pub(super) fn shortened(&mut self, voters: &[Voter]) -> Vec<Command> {
-        let changed = voters.iter().fold(false, |changed, voter| self.exclude(voter) || changed);
+        let mut changed = false;
+        for voter in voters {
+            changed |= self.exclude(voter);
+        }
         if changed { vec![self.save(), Command::Publish] } else { Vec::new() }
     }
 

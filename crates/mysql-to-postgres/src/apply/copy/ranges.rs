@@ -9,7 +9,7 @@ use std::time::Duration;
 use plimsoll_mysql_backend::feed::snapshot::export::Choice;
 use plimsoll_mysql_backend::seed::Piece;
 use plimsoll_mysql_backend::seed::message::Cursor;
-use plimsoll_mysql_backend::verify::same_data;
+use plimsoll_mysql_backend::snapshot_position::same_data;
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::phase::SEED_COPYING;
