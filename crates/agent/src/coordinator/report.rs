@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use wal::Lsn;
 
 use super::CoordinatorParts;
-use crate::state::{FRESH_FOR, Topic};
+use crate::state::{AgentState, FRESH_FOR, Topic};
 
 /// Changes of the agent's state within this time are reported together.
 const STATE_PAUSE: Duration = Duration::from_millis(20);
@@ -61,6 +61,18 @@ fn with_queued(applying: Applying, queued: &[(Lsn, u64)]) -> Applying {
     Applying { long: Some(long), ..applying }
 }
 
+fn alarms(parts: &CoordinatorParts, state: &AgentState, is_disk_full: bool) -> Vec<Coded> {
+    let mut alarms: Vec<Coded> = state.alarms.values().cloned().collect();
+    if is_disk_full {
+        let text = "the log's disk is full: free some space, and the agent resumes automatically";
+        alarms.push(Coded::new(Code::DISK_FULL, text));
+    }
+    alarms.extend(parts.process_credentials.warnings());
+    let is_promoting = state.role == MemberRole::Source && !state.serving;
+    alarms.extend(state.slow_promotion.clone().filter(|_| is_promoting));
+    alarms
+}
+
 /// Other tasks set the remaining fields.
 fn update_report(parts: &CoordinatorParts) {
     let state = parts.shared.now();
@@ -72,14 +84,7 @@ fn update_report(parts: &CoordinatorParts) {
         None => progress.visible.map(|lsn| Mark { lsn, timestamp: None }),
     };
     let matched = progress.visible.and_then(|lsn| parts.log.reader().point_at(lsn).ok().flatten());
-    let mut alarms: Vec<Coded> = state.alarms.values().cloned().collect();
-    if progress.no_room {
-        let text = "the log's disk is full: free some space, and the agent resumes automatically";
-        alarms.push(Coded::new(Code::DISK_FULL, text));
-    }
-    alarms.extend(parts.process_credentials.warnings());
-    let is_promoting = state.role == MemberRole::Source && !state.serving;
-    alarms.extend(state.slow_promotion.clone().filter(|_| is_promoting));
+    let alarms = alarms(parts, &state, progress.no_room);
     let (protection, reasons) = state.protection().unzip();
     let follows = state.role == MemberRole::Replica;
     let applying = *parts.shared.applying.borrow();
