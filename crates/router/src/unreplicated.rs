@@ -6,6 +6,9 @@ use plimsoll_node::explain::Code;
 pub const NUMBER: u16 = 1235;
 pub const STATE: &str = "42000";
 
+/// Gives 0 if stored code has left the session's binary log off.
+pub const LOG_BIN_QUERY: &str = "SELECT CAST(@@sql_log_bin + 0 AS BINARY) LIMIT 1";
+
 /// `text` with the error code that identifies it.
 pub fn message(text: impl std::fmt::Display) -> String {
     format!("{text} ({})", Code::ROUTER_UNREPLICATED)

@@ -7,6 +7,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{Fleet, Target, Unserved};
+use crate::statement::Impact;
 
 /// How long open transactions may go on after a pause has begun.
 const TRANSACTIONS_END_WITHIN: Duration = Duration::from_secs(1);
@@ -45,6 +46,14 @@ pub(crate) struct Intent {
 pub(crate) struct Permit {
     gate: Gate,
     writes: bool,
+}
+
+/// What one client's current statement or transaction holds at the source.
+#[derive(Debug, Default)]
+pub(crate) struct Admission {
+    permit: Option<Permit>,
+    /// A COMMIT may add to the binlog.
+    has_written: bool,
 }
 
 impl Gate {
@@ -86,12 +95,36 @@ impl Gate {
     }
 }
 
-impl Permit {
-    /// The statement has ended, and its transaction stays open.
-    pub fn statement_ended(&mut self) {
-        self.release(0);
+impl Admission {
+    /// What a statement must be admitted for. `None` if it need not wait for a switchover.
+    pub fn intent(&self, impact: Impact, in_transaction: bool) -> Option<Intent> {
+        let writes = impact.writes || impact.boundary && self.has_written;
+        let waits = writes || !in_transaction && impact != Impact::default();
+        waits.then_some(Intent { continues: in_transaction, writes })
     }
 
+    /// Waits as [`Fleet::permit`] does, and holds the permit. `false` if another server is the source.
+    pub async fn wait(
+        &mut self,
+        fleet: &Fleet,
+        target: &Target,
+        intent: Intent,
+        deadline: Instant,
+    ) -> Result<bool, Unserved> {
+        self.permit = fleet.permit(target, intent, deadline).await?;
+        self.has_written |= intent.writes;
+        Ok(self.permit.is_some())
+    }
+
+    /// The statement has ended, and its transaction stays open.
+    pub fn statement_ended(&mut self) {
+        if let Some(permit) = &mut self.permit {
+            permit.release(0);
+        }
+    }
+}
+
+impl Permit {
     fn release(&mut self, permits: usize) {
         let writes = usize::from(std::mem::take(&mut self.writes));
         self.gate.0.send_if_modified(|usage| {
@@ -147,11 +180,28 @@ impl Fleet {
 mod tests {
     use super::*;
 
+    #[test]
+    fn a_transaction_waits_only_to_write_or_to_commit_its_writes() {
+        let read = Impact { tables: true, ..Impact::default() };
+        let commit = Impact { boundary: true, ..Impact::default() };
+        for (impact, in_transaction, has_written, writes) in [
+            (Impact::default(), false, false, None),
+            (read, false, false, Some(false)),
+            (read, true, true, None),
+            (Impact::WRITES, true, false, Some(true)),
+            (commit, true, false, None),
+            (commit, true, true, Some(true)),
+        ] {
+            let intent = Admission { permit: None, has_written }.intent(impact, in_transaction);
+            assert_eq!(intent.map(|intent| intent.writes), writes, "{impact:?}");
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_pause_waits_for_writes_but_not_for_idle_transactions() {
         let [begin, commit] = [false, true].map(|continues| Intent { continues, writes: true });
         let gate = Gate::default();
-        let mut running = gate.enter(begin).unwrap();
+        let mut running = Admission { permit: Some(gate.enter(begin).unwrap()), has_written: true };
         let mut paused = Box::pin(gate.pause());
         assert!(gate.enter(begin).is_none() && gate.enter(commit).is_some());
         assert!(timeout(9 * TRANSACTIONS_END_WITHIN, &mut paused).await.is_err());

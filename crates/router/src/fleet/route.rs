@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use plimsoll_node::token::Token;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 use wal::Timestamp;
@@ -9,6 +10,10 @@ use wal::Timestamp;
 use super::delay::REPLICA_WAIT;
 use super::search::Search;
 use super::{Fleet, Need, Reading, Seen, Target, Unserved};
+use crate::level::{BadReadOptions, Level};
+
+/// A read that loses this many connections fails. It may itself be the cause.
+pub(crate) const READ_ATTEMPTS: u32 = 3;
 
 /// In observe mode an application must not depend on the log keeping up. A read waits no longer for it.
 const OBSERVED_WAIT: Duration = Duration::from_millis(200);
@@ -23,7 +28,29 @@ pub(crate) struct Requirement {
     pub acknowledged: bool,
 }
 
+impl Need {
+    /// For a read at `level` that must also see `token`.
+    pub(crate) fn of(level: Level, token: Option<Token>) -> Need {
+        match (level, token) {
+            // A strong read satisfies both the bound and the token.
+            (Level::Strong, _) | (Level::Bounded(_), Some(_)) => Need::Strong,
+            (Level::Bounded(age), None) => Need::Within(age),
+            (_, Some(token)) => Need::After(token.timestamp),
+            (_, None) => Need::Any,
+        }
+    }
+}
+
 impl Requirement {
+    /// For a client that has seen nothing but `token`. Fails if the level needs one, and there is none.
+    pub fn new(level: Level, token: Option<Token>) -> Result<Requirement, BadReadOptions> {
+        if level == Level::Token && token.is_none() {
+            return Err(BadReadOptions::NoToken);
+        }
+        let (need, acknowledged) = (Need::of(level, token), level == Level::Session);
+        Ok(Requirement { need, seen: Seen::default(), acknowledged })
+    }
+
     fn search(&self, deadline: Instant) -> Search {
         let search = Search::new(self.need, &self.seen, Instant::now(), deadline);
         search.source_after(REPLICA_WAIT).with_acknowledged(self.acknowledged)
@@ -31,6 +58,19 @@ impl Requirement {
 }
 
 impl Fleet {
+    /// The level and token of a read whose client has sent `after`. Fails for an invalid token.
+    pub(crate) fn level_and_token(
+        &self,
+        level: Level,
+        after: Option<&str>,
+    ) -> Result<(Level, Option<Token>), Unserved> {
+        Ok(match after.map(|text| self.entry(text)).transpose()? {
+            // The placeholder, or a list without this cluster.
+            Some(None) => (Level::Strong, None),
+            entry => (level, entry.flatten()),
+        })
+    }
+
     /// A server that meets the requirement. `None` in observe mode, if the read should go to the source without proof.
     ///
     /// # Errors

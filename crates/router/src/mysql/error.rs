@@ -11,15 +11,12 @@ use plimsoll_node::explain::Code;
 use crate::error_count::count;
 use crate::fleet::Unserved;
 use crate::level::BadReadOptions;
+use crate::unreplicated;
 
-/// Marks an error in a server's form as PLM851.
-pub(super) const GUARDING_REPLICATION: &str = "checking a statement";
 /// Marks an error as PLM840.
 pub(super) const CHECKING_LOGIN: &str = "checking the client's login";
 /// Marks an error as PLM840 that ends the session, so that a pool opens another.
 pub(super) const LOGIN_OUTDATED: &str = "logging in with the session's password";
-/// Marks an error as PLM321.
-pub(super) const HANDING_OVER: &str = "looking for a binlog server";
 
 /// An error that the router itself gives to a command or a session. Servers' errors are relayed unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -53,6 +50,9 @@ pub enum Error {
         #[source]
         source: protocol::Error,
     },
+    /// An error whose number and whole message are chosen where it occurs.
+    #[error("{message}")]
+    Verbatim { code: Code, number: u16, state: &'static str, message: String },
     /// The connection was lost while the statement ran, or its commit was not confirmed.
     #[error(
         "the connection to {server} was lost while the statement ran, or the quorum did not \
@@ -116,6 +116,16 @@ fn yes(password: bool) -> &'static str {
 }
 
 impl Error {
+    /// For a statement that would bypass replication, or has.
+    pub(crate) fn unreplicated(text: impl std::fmt::Display) -> Error {
+        Error::Verbatim {
+            code: Code::ROUTER_UNREPLICATED,
+            number: unreplicated::NUMBER,
+            state: unreplicated::STATE,
+            message: unreplicated::message(text),
+        }
+    }
+
     /// The error number and SQLSTATE, as the servers use them. `08007` is the standard's state for an unknown outcome,
     /// and `40001` makes drivers retry the transaction.
     fn number(&self) -> (u16, &str) {
@@ -129,6 +139,7 @@ impl Error {
                 (*code, if state.len() == 5 { state } else { "HY000" })
             }
             Error::Server { .. } | Error::StateLost { .. } => (1053, "08S01"),
+            Error::Verbatim { number, state, .. } => (*number, state),
             Error::Uncertain { .. } => (1105, "08007"),
             Error::RolledBack { .. } => (1213, "40001"),
             Error::Statement { .. } => (1243, "HY000"),
@@ -157,16 +168,7 @@ impl Error {
             Error::Full { .. } => Code::ROUTER_FULL,
             Error::Handshake { .. } | Error::Malformed { .. } => Code::ROUTER_CLIENT,
             Error::Command { .. } => Code::ROUTER_COMMAND,
-            Error::Server { source: protocol::Error::Server { during: "KILL", .. }, .. } => {
-                Code::ROUTER_KILL
-            }
-            Error::Server {
-                source: protocol::Error::Server { during: GUARDING_REPLICATION, .. },
-                ..
-            } => Code::ROUTER_UNREPLICATED,
-            Error::Server {
-                source: protocol::Error::Server { during: HANDING_OVER, .. }, ..
-            } => Code::BINLOG_SERVER,
+            Error::Verbatim { code, .. } => *code,
             Error::Server { .. } => Code::ROUTER_SERVER,
             Error::Uncertain { .. } => Code::ROUTER_UNCERTAIN,
             Error::RolledBack { .. } => Code::ROUTER_ROLLED_BACK,
@@ -204,7 +206,9 @@ impl Error {
         count(self.code());
         let (number, state) = self.number();
         // A server's message is relayed unchanged.
-        if let Error::Server { source: protocol::Error::Server { message, .. }, .. } = self {
+        if let Error::Server { source: protocol::Error::Server { message, .. }, .. }
+        | Error::Verbatim { message, .. } = self
+        {
             return error_packet(number, &format!("#{state}{message}"));
         }
         error_packet(number, &format!("#{state}{self} ({})", self.code()))

@@ -21,7 +21,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::backend::{Backend, LOGIN_WITHIN, Login};
-use super::error::{Error, HANDING_OVER};
+use super::error::Error;
 use super::session::Session;
 use crate::fleet::{BinlogServer, Fleet};
 use crate::statement::Transaction;
@@ -163,13 +163,7 @@ impl Session {
 }
 
 fn unavailable(message: String) -> Error {
-    let source = protocol::Error::Server {
-        during: HANDING_OVER,
-        code: 1053,
-        state: "08S01".to_owned(),
-        message,
-    };
-    Error::Server { server: String::new(), source }
+    Error::Verbatim { code: Code::BINLOG_SERVER, number: 1053, state: "08S01", message }
 }
 
 /// A SET of one of [`VARIABLES`]. [pure]

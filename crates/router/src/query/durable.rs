@@ -41,7 +41,7 @@ impl Api {
         before: Option<Timestamp>,
     ) -> Result<(), Error> {
         let confirmed = self.fleet.confirm(commit, target, before).await;
-        confirmed.then_some(()).ok_or_else(|| Error::Unknown { server: target.name.to_string() })
+        confirmed.then_some(()).ok_or_else(|| Error::unknown(target))
     }
 
     /// The driver has no session tracking, so this takes a query.

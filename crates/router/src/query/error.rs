@@ -9,8 +9,10 @@ use plimsoll_node::token;
 use serde_json::json;
 
 use crate::error_count::count;
-use crate::fleet::Unserved;
+use crate::fleet::{Target, Unserved};
 use crate::level::BadReadOptions;
+use crate::rejection::Rejection;
+use crate::unreplicated;
 
 /// The largest row of a result. The driver holds one whole row in memory.
 pub const ROW_MAX: usize = 16 << 20;
@@ -38,13 +40,16 @@ pub enum Error {
     #[error(transparent)]
     Unserved(#[from] Unserved),
     /// A server's error.
-    #[error("{}", server_message(*.number, .state, .message))]
+    #[error("the server returned error {number} ({state}): {message}")]
     Server {
         number: u16,
         /// SQLSTATE.
         state: String,
         message: String,
     },
+    /// A statement that would bypass replication, or has.
+    #[error("{0}")]
+    Unreplicated(String),
     /// The connection could not be opened, or broke.
     #[error("{}", connection_failure(.0))]
     Connection(#[source] Box<mysql_async::Error>),
@@ -90,18 +95,6 @@ pub enum Error {
 /// Deadlock and lock wait timeout. A retry may succeed.
 const PASSING: [u16; 2] = [1213, 1205];
 
-/// The router's refusal has the form of a server's error.
-fn is_unreplicated(number: u16, message: &str) -> bool {
-    number == crate::unreplicated::NUMBER && message.ends_with(&crate::unreplicated::message(""))
-}
-
-fn server_message(number: u16, state: &str, message: &str) -> String {
-    if is_unreplicated(number, message) {
-        return message.to_owned();
-    }
-    format!("the server returned error {number} ({state}): {message}")
-}
-
 impl Error {
     /// Converts a driver error. A broken connection is [`Error::Connection`].
     pub fn driver(error: mysql_async::Error) -> Error {
@@ -118,6 +111,21 @@ impl Error {
         }
     }
 
+    pub(super) fn unreplicated(text: impl std::fmt::Display) -> Error {
+        Error::Unreplicated(unreplicated::message(text))
+    }
+
+    /// The outcome of a statement at `target` is unknown.
+    pub(super) fn unknown(target: &Target) -> Error {
+        Error::Unknown { server: target.name.to_string() }
+    }
+
+    /// Whether the server has rejected a write because it is read-only. Nothing was changed.
+    pub(super) fn is_read_only(&self) -> bool {
+        let Error::Server { number, message, .. } = self else { return false };
+        Rejection::of(*number, message.as_bytes()).is_some_and(Rejection::is_read_only)
+    }
+
     /// Whether the router closed the connection at a row that is too large. A retry would end the same way.
     pub(super) fn is_row_too_large(&self) -> bool {
         matches!(self, Error::Connection(error) if is_row_too_large(error))
@@ -130,9 +138,7 @@ impl Error {
             Error::Token(error) => error.code(),
             Error::Statement(_) => Code::QUERY_STATEMENT,
             Error::Unserved(error) => error.code(),
-            Error::Server { number, message, .. } if is_unreplicated(*number, message) => {
-                Code::ROUTER_UNREPLICATED
-            }
+            Error::Unreplicated(_) => Code::ROUTER_UNREPLICATED,
             Error::Server { .. } => Code::QUERY_SERVER,
             Error::Connection(_) | Error::Full { .. } => Code::QUERY_CONNECTION,
             Error::Unknown { .. } => Code::QUERY_UNKNOWN,
@@ -159,9 +165,10 @@ impl Error {
             Error::NoMethod => StatusCode::METHOD_NOT_ALLOWED,
             Error::Server { number, .. } if PASSING.contains(number) => StatusCode::CONFLICT,
             Error::TransactionBusy | Error::RolledBack(_) | Error::KeyBusy => StatusCode::CONFLICT,
-            Error::Server { .. } | Error::KeyReused | Error::TooLong { .. } => {
-                StatusCode::UNPROCESSABLE_ENTITY
-            }
+            Error::Server { .. }
+            | Error::Unreplicated(_)
+            | Error::KeyReused
+            | Error::TooLong { .. } => StatusCode::UNPROCESSABLE_ENTITY,
             Error::Unknown { .. } => StatusCode::BAD_GATEWAY,
             Error::Unserved(_)
             | Error::Connection(_)
@@ -170,13 +177,16 @@ impl Error {
         }
     }
 
-    /// `{"error", "code"}`, and for a server's error `number` and `state`.
+    /// `{"error", "code"}`, and `number` and `state` for a server's error or [`Error::Unreplicated`].
     pub fn json(&self) -> serde_json::Value {
         let mut body_json = json!({ "error": self.to_string(), "code": self.code() });
-        if let Error::Server { number, state, .. } = self {
-            body_json["number"] = json!(number);
-            body_json["state"] = json!(state);
-        }
+        let (number, state) = match self {
+            Error::Server { number, state, .. } => (*number, state.as_str()),
+            Error::Unreplicated(_) => (unreplicated::NUMBER, unreplicated::STATE),
+            _ => return body_json,
+        };
+        body_json["number"] = json!(number);
+        body_json["state"] = json!(state);
         body_json
     }
 }

@@ -136,7 +136,7 @@ impl Api {
     }
 
     async fn forget(&self) -> Result<(), Error> {
-        let (_, mut conn, _permit) =
+        let (_, mut conn, _admission) =
             self.admitted(true, Instant::now() + self.config.max_wait).await?;
         once::forget(&mut conn, self.config.keep_answers.as_secs()).await
     }

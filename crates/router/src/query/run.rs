@@ -12,25 +12,19 @@ use super::answer::Page;
 use super::ask::{Ask, Key};
 use super::once::{self, ANSWER_MAX, Claim};
 use super::pools::Access;
-use super::source::unreplicated;
 use super::transactions::{Location, Open};
 use super::{Api, Error, limits};
-use crate::fleet::{Commit, Need, Reading, Requirement, Seen, Target};
-use crate::level::{BadReadOptions, Level, ReadOptions};
+use crate::fleet::{Admission, Commit, Need, READ_ATTEMPTS, Reading, Requirement, Seen, Target};
+use crate::level::{Level, ReadOptions};
 use crate::statement::{Destination, Facts, Impact, calls_nothing, classify};
+use crate::unreplicated;
 
 /// Between retries while servers change roles.
 const PAUSE: Duration = Duration::from_millis(50);
-/// A read that loses this many connections fails. It may itself be the cause.
-const ATTEMPTS: u32 = 3;
 /// How long to wait for a response's token. After that the response is sent without one.
 const TOKEN_WITHIN: Duration = Duration::from_secs(1);
 /// Timeout for closing a connection.
 const CLOSED_WITHIN: Duration = Duration::from_secs(1);
-/// The server runs with an option that forbids the statement: `--read-only` among others.
-const OPTION_PREVENTS: u16 = 1290;
-/// A read-only transaction, or a server in read-only mode.
-const READ_ONLY: [u16; 2] = [1792, 1836];
 /// After these the server has undone the whole transaction, or may have.
 const ROLLED_BACK: [u16; 2] = [1205, 1213];
 
@@ -55,7 +49,7 @@ impl Api {
         let facts = Facts::new(self.flavor().await?);
         let verdict = classify(ask.sql.as_bytes(), &facts)?;
         let options = verdict.options.or(ask.options.clone());
-        self.after(&options)?;
+        self.check_token(&options)?;
         if let Some(name) = &ask.transaction {
             return self.in_transaction(name, ask, &verdict.place, page).await;
         }
@@ -86,25 +80,19 @@ impl Api {
         self.flavor.get_or_try_init(ask).await.copied()
     }
 
-    /// The request's token. A write does not wait for it, but it must still be valid for this cluster.
-    fn after(&self, options: &ReadOptions) -> Result<Option<Token>, Error> {
-        Ok(options.after.as_deref().map(|token| self.fleet.entry(token)).transpose()?.flatten())
+    /// A write does not wait for the request's token, but that must still be valid for this cluster.
+    fn check_token(&self, options: &ReadOptions) -> Result<(), Error> {
+        if let Some(token) = &options.after {
+            self.fleet.entry(token)?;
+        }
+        Ok(())
     }
 
     /// A server that is fresh enough for a read. A request has no session: its tokens say what it has seen.
     async fn reader(&self, options: &ReadOptions, deadline: Instant) -> Result<Reading, Error> {
         let level = options.level.unwrap_or(Level::of(self.config.consistency));
-        let need = match (level, self.after(options)?) {
-            (Level::Strong, _) | (Level::Bounded(_), Some(_)) => Need::Strong,
-            // The placeholder, or a list without this cluster.
-            (_, None) if options.after.is_some() => Need::Strong,
-            (Level::Bounded(age), None) => Need::Within(age),
-            (Level::Token, None) => return Err(BadReadOptions::NoToken.into()),
-            (_, Some(token)) => Need::After(token.timestamp),
-            (_, None) => Need::Any,
-        };
-        let (seen, acknowledged) = (Seen::default(), level == Level::Session);
-        let required = Requirement { need, seen, acknowledged };
+        let (level, token) = self.fleet.level_and_token(level, options.after.as_deref())?;
+        let required = Requirement::new(level, token)?;
         loop {
             let routed = self.fleet.route(&required, deadline).await?;
             if let Some(reading) = routed.or_else(|| self.fleet.observed_reader()) {
@@ -160,11 +148,11 @@ impl Api {
             lost += 1;
             match error {
                 error if page.has_begun() || error.is_row_too_large() => return Err(error),
-                Error::Connection(_) if lost < ATTEMPTS && Instant::now() < deadline => {
+                Error::Connection(_) if lost < READ_ATTEMPTS && Instant::now() < deadline => {
                     sleep(PAUSE).await;
                 }
                 // A view that writes: it was refused, and has changed nothing.
-                error if is_read_only(&error) => {
+                error if error.is_read_only() => {
                     return self.write(ask, page, deadline).await;
                 }
                 error => return Err(error),
@@ -209,7 +197,7 @@ impl Api {
         let facts = Facts::new(self.flavor().await?);
         let (impact, mut lost) = (Impact::of(ask.sql.as_bytes(), &facts), 0);
         loop {
-            let (target, mut conn, _permit) = self.admitted(impact.writes, deadline).await?;
+            let (target, mut conn, _admission) = self.admitted(impact.writes, deadline).await?;
             // The statement may leave any session state.
             conn.reset_connection(true);
             page.begin(&target.name, None);
@@ -218,25 +206,25 @@ impl Api {
                 run(&mut conn, ask, page).await?;
                 if impact.writes && !calls_nothing(ask.sql.as_bytes(), &facts) {
                     let logs = conn
-                        .query_first("SELECT @@sql_log_bin + 0")
+                        .query_first(unreplicated::LOG_BIN_QUERY)
                         .await
                         .map_err(Error::driver)?;
                     if logs == Some(0) {
-                        return Err(unreplicated(crate::unreplicated::report()));
+                        return Err(Error::unreplicated(unreplicated::report()));
                     }
                 }
                 self.durable(&mut conn, &target, before).await
             };
             let done = tokio::select! {
                 done = writing => done,
-                () = self.fleet.replaced(&target) => Err(Error::Unknown { server: target.name.to_string() }),
+                () = self.fleet.replaced(&target) => Err(Error::unknown(&target)),
             };
             release(conn, &done).await;
             match done {
                 Ok(()) => return Ok(self.token_at(&target, &self.fleet.saw(&target)).await),
                 Err(error) if error.is_row_too_large() => return Err(error),
                 Err(error)
-                    if is_read_only(&error)
+                    if error.is_read_only()
                         && ask.is_refused_whole()
                         && !page.has_begun()
                         && Instant::now() < deadline =>
@@ -245,13 +233,13 @@ impl Api {
                     sleep(PAUSE).await;
                 }
                 Err(Error::Connection(_) | Error::Unknown { .. })
-                    if impact.is_repeatable() && !page.has_begun() && lost + 1 < ATTEMPTS =>
+                    if impact.is_repeatable() && !page.has_begun() && lost + 1 < READ_ATTEMPTS =>
                 {
                     lost += 1;
                     sleep(PAUSE).await;
                 }
                 Err(Error::Connection(_)) => {
-                    return Err(Error::Unknown { server: target.name.to_string() });
+                    return Err(Error::unknown(&target));
                 }
                 Err(error) => return Err(error),
             }
@@ -279,11 +267,11 @@ impl Api {
         deadline: Instant,
     ) -> Result<Option<Token>, Error> {
         loop {
-            let (target, mut conn, _permit) = self.admitted(true, deadline).await?;
+            let (target, mut conn, _admission) = self.admitted(true, deadline).await?;
             page.begin(&target.name, None);
             let done = tokio::select! {
                 done = self.once(&mut conn, &target, ask, key) => done,
-                () = self.fleet.replaced(&target) => Err(Error::Unknown { server: target.name.to_string() }),
+                () = self.fleet.replaced(&target) => Err(Error::unknown(&target)),
             };
             release(conn, &done).await;
             match done {
@@ -295,11 +283,11 @@ impl Api {
                 Err(Error::Connection(_) | Error::Unknown { .. }) if Instant::now() < deadline => {
                     sleep(PAUSE).await;
                 }
-                Err(error) if is_read_only(&error) && Instant::now() < deadline => {
+                Err(error) if error.is_read_only() && Instant::now() < deadline => {
                     sleep(PAUSE).await
                 }
                 Err(Error::Connection(_)) => {
-                    return Err(Error::Unknown { server: target.name.to_string() });
+                    return Err(Error::unknown(&target));
                 }
                 Err(error) => return Err(error),
             }
@@ -331,17 +319,15 @@ impl Api {
         }
         page.begin(&open.target().name, None);
         let running = async {
-            let writes = Impact::of(ask.sql.as_bytes(), &Facts::new(self.flavor().await?)).writes;
-            let _permit = match &open.location {
-                Location::Source(target) if writes => {
-                    Some(self.admit_transaction(target).await.map_err(Error::RolledBack)?)
-                }
-                _ => None,
-            };
-            open.has_written |= writes;
+            if let Location::Source(target) = &open.location {
+                let impact = Impact::of(ask.sql.as_bytes(), &Facts::new(self.flavor().await?));
+                self.admit_in_transaction(&mut open.admission, target, impact).await?;
+            }
             run(&mut open.conn, ask, page).await
         };
-        let why = match running.await {
+        let done = running.await;
+        open.admission.statement_ended();
+        let why = match done {
             Err(Error::RolledBack(why)) => why,
             Err(Error::Server { number, message, .. }) if ROLLED_BACK.contains(&number) => message,
             Err(error @ (Error::Connection(_) | Error::Gone)) => error.to_string(),
@@ -361,18 +347,18 @@ impl Api {
         options: &ReadOptions,
     ) -> Result<(String, Target), Error> {
         self.transactions.room()?;
-        self.after(options)?;
+        self.check_token(options)?;
         let deadline = Instant::now() + options.max_wait.unwrap_or(self.config.max_wait);
-        let (mut conn, location, permit, sql) = if read_only {
+        let (mut conn, location, admission, sql) = if read_only {
             let (reading, conn) = self.connected_reader(options, deadline).await?;
-            (conn, Location::Reader(reading), None, "START TRANSACTION READ ONLY")
+            (conn, Location::Reader(reading), Admission::default(), "START TRANSACTION READ ONLY")
         } else {
-            let (target, conn, permit) = self.admitted(false, deadline).await?;
-            (conn, Location::Source(target), Some(permit), "START TRANSACTION")
+            let (target, conn, admission) = self.admitted(false, deadline).await?;
+            (conn, Location::Source(target), admission, "START TRANSACTION")
         };
         conn.reset_connection(true);
         conn.query_drop(sql).await.map_err(Error::driver)?;
-        let open = Open::new(conn, location, permit);
+        let open = Open::new(conn, location, admission);
         let target = open.target().clone();
         Ok((self.transactions.add(open)?, target))
     }
@@ -391,14 +377,13 @@ impl Api {
             (turn, _) => turn?,
         };
         let gone = || Error::NoTransaction(name.to_owned());
-        let Open { mut conn, location, has_written, permit: _open, .. } =
+        let Open { mut conn, location, mut admission, .. } =
             self.transactions.remove(name, &mut turn).ok_or_else(gone)?;
-        let _permit = match &location {
-            Location::Source(target) if has_written || key.is_some() => {
-                Some(self.admit_transaction(target).await.map_err(Error::RolledBack)?)
-            }
-            _ => None,
-        };
+        if let Location::Source(target) = &location {
+            // Storing the key is a write.
+            let impact = Impact { writes: key.is_some(), tables: false, boundary: true };
+            self.admit_in_transaction(&mut admission, target, impact).await?;
+        }
         let before = self.fleet.committed_up_to();
         let committing = async {
             if let (Some(key), Location::Source(_)) = (key, &location) {
@@ -415,9 +400,7 @@ impl Api {
                 let token = self.token_at(&target, &self.fleet.saw(&target)).await;
                 Ok((target, token))
             }
-            (Err(Error::Connection(_)), Location::Source(target)) => {
-                Err(Error::Unknown { server: target.name.to_string() })
-            }
+            (Err(Error::Connection(_)), Location::Source(target)) => Err(Error::unknown(&target)),
             (Err(error), _) => Err(Error::RolledBack(error.to_string())),
         }
     }
@@ -488,15 +471,4 @@ async fn run(conn: &mut Conn, ask: &Ask, page: &mut Page) -> Result<(), Error> {
     page.write_results(&mut result).await?;
     // The driver holds back an error that follows a complete result of a CALL.
     result.drop_result().await.map_err(Error::driver)
-}
-
-/// Whether the server has refused a write because it is read-only. Nothing was changed.
-fn is_read_only(error: &Error) -> bool {
-    match error {
-        Error::Server { number, message, .. } if *number == OPTION_PREVENTS => {
-            message.contains("read-only") || message.contains("read_only")
-        }
-        Error::Server { number, .. } => READ_ONLY.contains(number),
-        _ => false,
-    }
 }

@@ -6,17 +6,10 @@ use tokio::time::Instant;
 
 use super::ask::Ask;
 use super::{Api, Error};
-use crate::fleet::{Intent, Permit, Target};
-use crate::statement::Facts;
+use crate::fleet::{Admission, Intent, Target};
 use crate::statement::replication::procedures::CallTree;
 use crate::statement::replication::{Edits, check};
-use crate::unreplicated;
-
-/// The error for a statement that would bypass replication, or has.
-pub(super) fn unreplicated(text: impl std::fmt::Display) -> Error {
-    let message = unreplicated::message(text);
-    Error::Server { number: unreplicated::NUMBER, state: unreplicated::STATE.to_owned(), message }
-}
+use crate::statement::{Facts, Impact};
 
 impl Api {
     /// As [`Api::at_source`], after any switchover that is in progress.
@@ -24,23 +17,31 @@ impl Api {
         &self,
         writes: bool,
         deadline: Instant,
-    ) -> Result<(Target, Conn, Permit), Error> {
+    ) -> Result<(Target, Conn, Admission), Error> {
         loop {
             let (target, conn) = self.at_source(deadline).await?;
-            let intent = Intent { continues: false, writes };
-            if let Some(permit) = self.fleet.permit(&target, intent, deadline).await? {
-                return Ok((target, conn, permit));
+            let (mut admission, intent) =
+                (Admission::default(), Intent { continues: false, writes });
+            if admission.wait(&self.fleet, &target, intent, deadline).await? {
+                return Ok((target, conn, admission));
             }
         }
     }
 
-    /// For a write or the commit of an open transaction. The error says why that must be rolled back.
-    pub(super) async fn admit_transaction(&self, target: &Target) -> Result<Permit, String> {
-        let (intent, deadline) =
-            (Intent { continues: true, writes: true }, Instant::now() + self.config.max_wait);
-        let permit =
-            self.fleet.permit(target, intent, deadline).await.map_err(|error| error.to_string())?;
-        permit.ok_or_else(|| format!("{} is no longer the source", target.name))
+    /// For a statement or the commit of an open transaction. Fails only with [`Error::RolledBack`].
+    pub(super) async fn admit_in_transaction(
+        &self,
+        admission: &mut Admission,
+        target: &Target,
+        impact: Impact,
+    ) -> Result<(), Error> {
+        let Some(intent) = admission.intent(impact, true) else { return Ok(()) };
+        let deadline = Instant::now() + self.config.max_wait;
+        match admission.wait(&self.fleet, target, intent, deadline).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(Error::RolledBack(format!("{} is no longer the source", target.name))),
+            Err(error) => Err(Error::RolledBack(error.to_string())),
+        }
     }
 
     /// Checks the statement, and the procedures that it calls.
@@ -52,14 +53,14 @@ impl Api {
     ) -> Result<(), Error> {
         let database = self.config.database.as_deref().map(str::as_bytes);
         let calls = check(ask.sql.as_bytes(), facts, database, Edits::Impossible)
-            .map_err(unreplicated)?
+            .map_err(Error::unreplicated)?
             .calls;
         let mut tree = CallTree::new(calls);
         while let Some(procedure) = tree.next_unchecked() {
             let (_, mut conn) = self.at_source(deadline).await?;
             let row: Option<Row> = conn.query_first(procedure.query()).await.ok().flatten();
             let values = [0, 1, 2].map(|index| row.as_ref()?.get_opt(index)?.ok());
-            tree.add(procedure.check(&values, facts.flavor)).map_err(unreplicated)?;
+            tree.add(procedure.check(&values, facts.flavor)).map_err(Error::unreplicated)?;
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use tokio::sync::{Mutex as Turn, OwnedMutexGuard};
 use tokio::time::Instant;
 
 use super::Error;
-use crate::fleet::{Permit, Reading, Target};
+use crate::fleet::{Admission, Reading, Target};
 
 /// Where a transaction lives.
 pub enum Location {
@@ -24,16 +24,15 @@ pub struct Open {
     pub conn: Conn,
     pub location: Location,
     /// A switchover gives the transaction a moment to end.
-    pub permit: Option<Permit>,
-    pub has_written: bool,
+    pub admission: Admission,
     used: Instant,
 }
 
 impl Open {
     /// `conn` has just begun it.
-    pub fn new(mut conn: Conn, location: Location, permit: Option<Permit>) -> Open {
+    pub fn new(mut conn: Conn, location: Location, admission: Admission) -> Open {
         conn.reset_connection(true);
-        Open { conn, location, permit, has_written: false, used: Instant::now() }
+        Open { conn, location, admission, used: Instant::now() }
     }
 
     pub fn target(&self) -> &Target {

@@ -63,13 +63,6 @@ impl Stop {
     pub fn error_number(&self) -> u16 {
         self.packet.get(1..3).map_or(0, |bytes| u16::from_le_bytes([bytes[0], bytes[1]]))
     }
-
-    /// Whether this error says that the server is read-only. Other options cause the same error number.
-    pub fn is_closed(&self) -> bool {
-        // Only the option's name is the same under every `lc_messages`.
-        let option = b"-read-only";
-        self.error_number() == 1290 && self.packet.windows(option.len()).any(|part| part == option)
-    }
 }
 
 /// Why an answer stops at a packet.

@@ -22,6 +22,7 @@ pub use waiting::announce;
 
 use std::sync::Arc;
 
+use plimsoll_node::explain::Code;
 use tokio::sync::Semaphore;
 
 use super::error::Error;
@@ -51,9 +52,7 @@ fn interrupted() -> Error {
     refusal(1317, "70100", "Query execution was interrupted".to_owned())
 }
 
-/// An error in a server's form, for which [`Error`] has no variant.
-fn refusal(code: u16, state: &str, message: String) -> Error {
-    let (during, state) = ("KILL", state.to_owned());
-    let source = plimsoll_mysql::protocol::Error::Server { during, code, state, message };
-    Error::Server { server: "the router".to_owned(), source }
+/// An error about a KILL, in a server's form.
+fn refusal(number: u16, state: &'static str, message: String) -> Error {
+    Error::Verbatim { code: Code::ROUTER_KILL, number, state, message }
 }

@@ -19,9 +19,8 @@ use super::{POLL, Port};
 use crate::fleet::{Intent, Permit, Target};
 use crate::mysql::backend::LOGIN_WITHIN;
 use crate::mysql::session::Session;
+use crate::rejection::Rejection;
 use crate::statement::{Impact, is_refused_whole};
-
-const READ_ONLY_TRANSACTION: u16 = 1792;
 
 impl Session {
     /// Returns the client's dump request.
@@ -68,9 +67,13 @@ impl Session {
             let Some(error) = error else { return Ok(None) };
             // The port refuses a command before it runs. A procedure that the server stops may have committed a part.
             let by_port = error.packet.ends_with(format!("({})", Code::READER_REFUSED).as_bytes());
-            let is_refused = error.is_closed()
-                && (by_port || is_refused_whole(self.sql_of(command), &self.facts))
-                || error.error_number() == READ_ONLY_TRANSACTION && !self.is_at_source(port);
+            let is_refused = match Rejection::of_packet(&error) {
+                Some(Rejection::ReadOnlyServer) => {
+                    by_port || is_refused_whole(self.sql_of(command), &self.facts)
+                }
+                Some(Rejection::ReadOnlyTransaction) => !self.is_at_source(port),
+                _ => false,
+            };
             let commands = replay
                 .commands()
                 .filter(|_| is_refused && command.held && Instant::now() < deadline);

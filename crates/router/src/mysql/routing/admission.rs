@@ -6,18 +6,10 @@ use plimsoll_mysql::protocol::server::command::{
 use tokio::time::Instant;
 
 use super::places::CommandContext;
-use crate::fleet::{Intent, Permit, Target};
+use crate::fleet::{Admission, Target};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::statement::{Impact, Transaction, stays_in_transaction};
-
-/// Of the current statement or transaction at the source.
-#[derive(Debug, Default)]
-pub struct Admission {
-    permit: Option<Permit>,
-    /// A COMMIT may add to the binlog.
-    has_written: bool,
-}
 
 impl Session {
     pub(in crate::mysql) fn impact(
@@ -43,32 +35,29 @@ impl Session {
         context: &CommandContext,
         deadline: Instant,
     ) -> Result<bool, Error> {
-        let impact = self.impact(command, context);
+        let mut impact = self.impact(command, context);
         if impact.writes && self.client.guard.unreported {
             Box::pin(self.check_log_bin()).await?;
         }
         let in_transaction = self.facts.transaction != Transaction::None;
         let server_refuses = self.facts.transaction == Transaction::ReadOnly
             && self.sql(command, context, stays_in_transaction) == Some(true);
-        let writes =
-            impact.writes && !server_refuses || impact.boundary && self.admission.has_written;
-        if !writes && (in_transaction || impact == Impact::default()) {
+        impact.writes &= !server_refuses;
+        let Some(mut intent) = self.admission.intent(impact, in_transaction) else {
             return Ok(true);
-        }
-        let intent =
-            Intent { continues: in_transaction || self.held.certainly_pins_reads(), writes };
-        let waiting = self.shared.fleet.permit(target, intent, deadline);
-        self.admission.permit = self.interruptible().wait(waiting).await??;
-        self.admission.has_written |= writes;
-        Ok(self.admission.permit.is_some())
+        };
+        intent.continues |= self.held.certainly_pins_reads();
+        let killable = self.interruptible();
+        let waiting = self.admission.wait(&self.shared.fleet, target, intent, deadline);
+        Ok(killable.wait(waiting).await??)
     }
 
     /// After a command, or an attempt at one.
     pub(in crate::mysql) fn release_permit(&mut self) {
         if self.facts.transaction == Transaction::None {
             self.admission = Admission::default();
-        } else if let Some(permit) = &mut self.admission.permit {
-            permit.statement_ended();
+        } else {
+            self.admission.statement_ended();
         }
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use plimsoll_mysql::binlog::reader::Reader;
-use plimsoll_mysql::protocol::Error;
+use plimsoll_mysql::protocol;
 use plimsoll_mysql::protocol::server::answer::Expected;
 use plimsoll_mysql::protocol::server::command::{self, Command, Side};
 use plimsoll_mysql::protocol::server::ok::{Change, LAST_GTID, OkPacket, Status};
@@ -14,14 +14,15 @@ use plimsoll_node::cluster::causes;
 use tokio::time::timeout;
 
 use super::commits::Effect;
-use super::replication;
 use crate::fleet::{Commit, Fleet, Target};
 use crate::mysql::backend::Backend;
 use crate::mysql::builtin::process_list::LoginIds;
 use crate::mysql::cancel::Activity;
+use crate::mysql::error::Error;
 use crate::mysql::prepared::statements::rename;
 use crate::mysql::session::client::Client;
 use crate::mysql::session::tracking::TIMESTAMP;
+use crate::rejection::Rejection;
 use crate::unreplicated;
 
 /// What the session needs to know of a command's result.
@@ -55,7 +56,7 @@ pub enum Failure {
     /// The client is gone.
     Client,
     /// The command did not reach the server whole: it did not run.
-    NotRun(Error),
+    NotRun(protocol::Error),
     /// It may have run: the connection was lost, or the quorum has not confirmed its commit.
     Lost {
         /// The sequence number for an error packet. `None` in the middle of a packet, where no error can be sent.
@@ -67,11 +68,8 @@ pub enum Failure {
     /// take it. The packet was not passed on.
     Refused(Stop),
     /// The prepared statement is not there, and the server refuses to prepare it.
-    Unprepared(Error),
+    Unprepared(protocol::Error),
 }
-
-/// An unknown database; `--read-only`, `--super-read-only` and their like.
-const NOT_HERE: [u16; 4] = [1049, 1290, 1792, 1836];
 
 /// `ER_NET_PACKET_TOO_LARGE`.
 pub const PACKET_TOO_LARGE: u16 = 1153;
@@ -103,7 +101,7 @@ impl Exchange<'_> {
             Ok(extra_frame) => extra_frame,
             Err(Side::Client) => return Err(Failure::Client),
             Err(Side::Server(source)) => {
-                let error = Error::Io { during: "sending a command", source };
+                let error = protocol::Error::Io { during: "sending a command", source };
                 return Box::pin(self.not_sent(command, error)).await;
             }
         };
@@ -144,7 +142,11 @@ impl Exchange<'_> {
 
     /// A server closes the connection in the middle of a packet that exceeds `max_allowed_packet`. The client gets
     /// the error that it sent before that, and the command is not tried elsewhere.
-    async fn not_sent(self, command: &mut Command, error: Error) -> Result<Outcome, Failure> {
+    async fn not_sent(
+        self,
+        command: &mut Command,
+        error: protocol::Error,
+    ) -> Result<Outcome, Failure> {
         let last = timeout(LAST_PACKET_WITHIN, self.server.pipe.last_packet()).await;
         let number = PACKET_TOO_LARGE.to_le_bytes();
         let packet = match last {
@@ -173,9 +175,8 @@ impl Exchange<'_> {
                 let earlier = outcome.gtid.take();
                 outcome.note(&ok);
                 if self.client.guard.is_bypassed(&outcome.variables) {
-                    self.client
-                        .pipe
-                        .put_packet(sequence, &replication::error(unreplicated::report()).packet());
+                    let error = Error::unreplicated(unreplicated::report());
+                    self.client.pipe.put_packet(sequence, &error.packet());
                     drop(self.client.pipe.flush().await);
                     return Err(Failure::Client);
                 }
@@ -209,7 +210,7 @@ impl Exchange<'_> {
             }
             Kind::Failed => {
                 let stop = Stop { kind, sequence, packet };
-                if first && NOT_HERE.contains(&stop.error_number()) {
+                if first && Rejection::of_packet(&stop).is_some() {
                     return Err(Failure::Refused(stop));
                 }
                 outcome.failed = Some(stop.error_number());

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::commits::Effect;
 use super::exchange::{Exchange, Failure, Outcome};
-use crate::fleet::{Need, Seen, Target};
+use crate::fleet::{Need, READ_ATTEMPTS, Seen, Target};
 use crate::level::{Level, ReadOptions};
 use crate::mysql::backend::{Backend, ConnectionNumber, LOGIN_WITHIN};
 use crate::mysql::error::Error;
@@ -26,6 +26,7 @@ use crate::mysql::prepared::statements::Execution;
 use crate::mysql::session::source_connection::{keeping_alive, pick};
 use crate::mysql::session::state::query;
 use crate::mysql::session::{Session, Stopped};
+use crate::rejection::Rejection;
 use crate::statement::{
     Destination, Impact, Trace, Transaction, is_refused_whole, stays_in_transaction,
 };
@@ -35,11 +36,6 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// While the source could serve the client instead.
 const REPLICA_LOGIN_WITHIN: Duration = Duration::from_secs(3);
-
-/// A read that loses this many connections fails. It may itself be the cause.
-pub(in crate::mysql) const ATTEMPTS: u32 = 3;
-
-const UNKNOWN_DATABASE: u16 = 1049;
 
 /// What routing needs to know about a command.
 #[derive(Debug, Clone, Copy)]
@@ -114,7 +110,8 @@ impl Session {
                     // The server has just stopped being the source, or has become read-only for a successor that is
                     // not known yet. The statement belongs to the next source.
                     let elsewhere = self.shared.fleet.source().is_ok_and(|now| now != target);
-                    let next = elsewhere || stop.is_closed();
+                    let read_only = Rejection::of_packet(&stop) == Some(Rejection::ReadOnlyServer);
+                    let next = elsewhere || read_only;
                     let again = !bound && command.held && next && Instant::now() < deadline;
                     // A bulk execution may have committed some of its rows.
                     let once = context.statement.is_none() || context.execution.is_some();
@@ -126,7 +123,7 @@ impl Session {
                         continue;
                     }
                     // Unlike a procedure, a bulk execution commits nothing within a transaction.
-                    if bound && stop.is_closed() && (context.trace != Trace::Unknown || !once) {
+                    if bound && read_only && (context.trace != Trace::Unknown || !once) {
                         return Err(self.abandon_transaction(&target).await);
                     }
                     let outcome = self.pass_refusal(&stop);
@@ -146,7 +143,7 @@ impl Session {
                     // The next attempt to connect reports any other lost state.
                     self.forget(&target);
                     lost += 1;
-                    if !(silent && lost < ATTEMPTS && self.is_repeatable(command, context)) {
+                    if !(silent && lost < READ_ATTEMPTS && self.is_repeatable(command, context)) {
                         return Err(self.lost_at_source(&target, command, context, next));
                     }
                     deadline = self.deadline(&ReadOptions::default());
@@ -507,7 +504,7 @@ impl Session {
             // A replica may only be behind. At a server a session outlives its default database.
             let dropped = !to_read
                 && self.state.database_existed()
-                && matches!(opened, Err(protocol::Error::Server { code: UNKNOWN_DATABASE, .. }));
+                && opened.as_ref().is_err_and(is_unknown_database);
             if dropped {
                 manner.database = None;
                 opened = Box::pin(Backend::open(shared, target, user, &manner, number)).await;
@@ -580,4 +577,9 @@ pub(in crate::mysql) fn is_outage(error: &protocol::Error) -> bool {
         Closed { during } | Io { during, .. } => *during == "logging in",
         _ => false,
     }
+}
+
+fn is_unknown_database(error: &protocol::Error) -> bool {
+    let protocol::Error::Server { code, message, .. } = error else { return false };
+    Rejection::of(*code, message.as_bytes()) == Some(Rejection::UnknownDatabase)
 }

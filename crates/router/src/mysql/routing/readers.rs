@@ -5,8 +5,8 @@ use plimsoll_mysql::protocol::server::command::Command;
 use plimsoll_node::cluster::ErrorClass;
 
 use super::exchange::{Failure, Outcome};
-use super::places::{ATTEMPTS, CommandContext, is_outage, is_refusal};
-use crate::fleet::{Need, Reading, Target};
+use super::places::{CommandContext, is_outage, is_refusal};
+use crate::fleet::{Need, READ_ATTEMPTS, Reading, Target};
 use crate::level::ReadOptions;
 use crate::mysql::error::Error;
 use crate::mysql::session::{Session, Stopped};
@@ -61,7 +61,7 @@ impl Session {
                     continue;
                 }
                 lost += 1;
-                if lost < ATTEMPTS { continue } else { return Err(failed(error)) }
+                if lost < READ_ATTEMPTS { continue } else { return Err(failed(error)) }
             }
             match self.send_command(&target, command, context).await {
                 Ok(outcome) => {
@@ -77,7 +77,7 @@ impl Session {
                 Err(Failure::NotRun(source)) => {
                     self.forget(&target);
                     lost += 1;
-                    if !command.held || lost >= ATTEMPTS {
+                    if !command.held || lost >= READ_ATTEMPTS {
                         return Err(failed(source));
                     }
                 }
@@ -85,7 +85,7 @@ impl Session {
                     let harmless = self.wrote_nothing(&target, command, context);
                     self.forget(&target);
                     lost += 1;
-                    if silent && harmless && command.held && lost < ATTEMPTS {
+                    if silent && harmless && command.held && lost < READ_ATTEMPTS {
                         continue;
                     }
                     return Err(self.lost_at_reader(&target, next, harmless));

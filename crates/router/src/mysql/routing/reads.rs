@@ -6,7 +6,7 @@ use plimsoll_node::token::Token;
 use tokio::time::Instant;
 
 use crate::fleet::{Fleet, Need, Requirement, Seen, Target, Unserved};
-use crate::level::{BadReadOptions, Level, ReadOptions};
+use crate::level::{Level, ReadOptions};
 use crate::mysql::error::Error;
 
 /// The `request_token` of a statement that runs outside any request.
@@ -127,10 +127,8 @@ impl Reads {
         let chosen = self.needs_latest.then_some(Level::Strong).or(options.level).or(self.level);
         let level = chosen.unwrap_or(self.default_level);
         let Some(text) = options.request_token() else {
-            return Ok(match options.after.as_ref().map(|text| fleet.entry(text)).transpose()? {
-                Some(None) => (Level::Strong, self.given),
-                entry => (level, later(self.given, entry.flatten())),
-            });
+            let (level, token) = fleet.level_and_token(level, options.after.as_deref())?;
+            return Ok((level, later(self.given, token)));
         };
         let is_default = chosen.is_none() && matches!(level, Level::Session | Level::Strong);
         Ok(match fleet.for_request(text) {
@@ -158,31 +156,15 @@ impl Reads {
         let (level, given) = self.demand(options, fleet)?;
         let Some(sooner) = fleet.observed_deadline(*deadline) else { return Ok(None) };
         *deadline = sooner;
-        let (need, seen) = self.need(level, given, fleet, *deadline).await?;
-        Ok(Some(Requirement { need, seen, acknowledged: level == Level::Session }))
-    }
-
-    async fn need(
-        &mut self,
-        level: Level,
-        given: Option<Token>,
-        fleet: &Fleet,
-        deadline: Instant,
-    ) -> Result<(Need, Seen), Error> {
-        let after = |token: Option<Token>| token.map_or(Need::Any, |t| Need::After(t.timestamp));
-        Ok(match level {
-            Level::Strong => (Need::Strong, Seen::default()),
-            Level::Session => match self.own(fleet, deadline).await {
-                Ok(own) => (after(later(own, given)), self.seen.clone()),
+        let mut required = Requirement::new(level, given)?;
+        if level == Level::Session {
+            (required.need, required.seen) = match self.own(fleet, *deadline).await {
+                Ok(own) => (Need::of(level, later(own, given)), self.seen.clone()),
                 // The write is committed, but its timestamp is unknown. A strong read covers it.
                 Err(_) => (Need::Strong, Seen::default()),
-            },
-            Level::Token if given.is_none() => return Err(BadReadOptions::NoToken.into()),
-            Level::Token | Level::Eventual => (after(given), Seen::default()),
-            // A strong read satisfies both the bound and the token.
-            Level::Bounded(_) if given.is_some() => (Need::Strong, Seen::default()),
-            Level::Bounded(age) => (Need::Within(age), Seen::default()),
-        })
+            };
+        }
+        Ok(Some(required))
     }
 
     /// What must be visible at the source before it answers a read that no other server can. Only the level and the
@@ -192,12 +174,8 @@ impl Reads {
         options: &ReadOptions,
         fleet: &Fleet,
     ) -> Result<Need, Unserved> {
-        Ok(match self.demand(options, fleet)? {
-            (Level::Strong, _) | (Level::Bounded(_), Some(_)) => Need::Strong,
-            (Level::Bounded(age), None) => Need::Within(age),
-            (_, Some(token)) => Need::After(token.timestamp),
-            (_, None) => Need::Any,
-        })
+        let (level, given) = self.demand(options, fleet)?;
+        Ok(Need::of(level, given))
     }
 
     /// A token of the session's last write and of what it has seen elsewhere.

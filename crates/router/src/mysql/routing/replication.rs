@@ -1,12 +1,11 @@
 //! Keeps a client's command from bypassing or breaking replication.
 
-use plimsoll_mysql::protocol;
 use plimsoll_mysql::protocol::server::command::{
     Command, QUERY, REFRESH, STMT_EXECUTE, STMT_PREPARE,
 };
 
 use crate::level::ReadOptions;
-use crate::mysql::error::{Error, GUARDING_REPLICATION};
+use crate::mysql::error::Error;
 use crate::mysql::prepared::statements::id_of;
 use crate::mysql::session::{Session, Stopped};
 use crate::statement::replication::procedures::CallTree;
@@ -44,14 +43,6 @@ impl Guard {
     }
 }
 
-/// The error for a [`Refusal`], or for [`unreplicated::report`].
-pub fn error(text: impl std::fmt::Display) -> Error {
-    let message = unreplicated::message(text);
-    let (code, state) = (unreplicated::NUMBER, unreplicated::STATE.to_owned());
-    let source = protocol::Error::Server { during: GUARDING_REPLICATION, code, state, message };
-    Error::Server { server: "the router".to_owned(), source }
-}
-
 impl Session {
     /// Before every command, which it may edit.
     pub(in crate::mysql) async fn guard_replication(
@@ -59,7 +50,7 @@ impl Session {
         command: &mut Command,
     ) -> Result<(), Stopped> {
         self.client.guard.unchecked = false;
-        let findings = self.check_text(command).map_err(error)?;
+        let findings = self.check_text(command).map_err(Error::unreplicated)?;
         self.client.guard.changes_server = findings.changes_server;
         let only_prepares = command.payload().first() == Some(&STMT_PREPARE);
         if only_prepares || findings.calls.is_empty() && findings.variables.is_empty() {
@@ -70,8 +61,7 @@ impl Session {
 
     /// Before a write. Ends the session if stored code has left `sql_log_bin` off.
     pub(in crate::mysql) async fn check_log_bin(&mut self) -> Result<(), Error> {
-        let Ok(Ok(rows)) = self.select("SELECT CAST(@@sql_log_bin + 0 AS BINARY) LIMIT 1").await
-        else {
+        let Ok(Ok(rows)) = self.select(unreplicated::LOG_BIN_QUERY).await else {
             return Ok(());
         };
         self.client.guard.unreported = false;
@@ -79,7 +69,7 @@ impl Session {
             return Ok(());
         }
         self.client.guard.bypassed = true;
-        Err(error(
+        Err(Error::unreplicated(
             "an earlier statement has switched sql_log_bin off; run `plimsoll verify`, and connect again",
         ))
     }
@@ -131,7 +121,7 @@ impl Session {
             let sql = rows.value().unwrap_or_default();
             calls.extend(
                 check(sql, &self.facts, self.state.database(), Edits::Impossible)
-                    .map_err(error)?
+                    .map_err(Error::unreplicated)?
                     .calls,
             );
         }
@@ -144,7 +134,7 @@ impl Session {
         let (shared, user, mut tree) = (&self.shared, &self.client.user, CallTree::new(calls));
         while let Some(procedure) = tree.next_unchecked() {
             tree.add(shared.catalogs.of(user).check(shared, &source, user, procedure).await)
-                .map_err(error)?;
+                .map_err(Error::unreplicated)?;
         }
         self.client.guard.unchecked = !tree.is_complete() && !sets_log_bin;
         Ok(())
