@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context, anyhow, bail};
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::freshness::message::{
@@ -88,7 +89,7 @@ impl Link {
             let ended = stop.run_until_cancelled(self.session(&mut pause)).await;
             self.shared.lost(&self.name);
             let Some(Err(why)) = ended else { return };
-            tracing::debug!(member = %self.name, address = self.address, why, "no connection to an agent");
+            tracing::debug!(member = %self.name, address = self.address, why = why.to_string(), "no connection to an agent");
             // Fail the queued requests, so that no caller waits on a lost connection.
             while self.asks.try_recv().is_ok() {}
             if stop.run_until_cancelled(pause.wait()).await.is_none() {
@@ -97,10 +98,10 @@ impl Link {
         }
     }
 
-    async fn session(&mut self, pause: &mut Backoff) -> Result<(), String> {
+    async fn session(&mut self, pause: &mut Backoff) -> anyhow::Result<()> {
         let connecting =
             wire::connect(&self.address, &self.identity, PeerRole::Member, CONNECT_WITHIN);
-        let (to, from) = connecting.await.map_err(|error| error.to_string())?.split();
+        let (to, from) = connecting.await?.split();
         let mut to = to.with_deadline(FRESH_FOR);
         let mut from = from.with_limit(message::LIMIT);
         let mut waiting = BTreeMap::new();
@@ -118,9 +119,7 @@ impl Link {
         loop {
             if let Some((which, number)) = writes.reply().filter(|reply| replied != Some(*reply)) {
                 replied = Some((which, number));
-                to.send(which, &[&number.to_le_bytes()])
-                    .await
-                    .map_err(|error| error.to_string())?;
+                to.send(which, &[&number.to_le_bytes()]).await?;
             }
             tokio::select! {
                 Some(()) = writes.drained() => {}
@@ -130,18 +129,16 @@ impl Link {
                     writes.draining = None;
                 }
                 message = from.next() => {
-                    let message = message.map_err(|error| error.to_string())?;
-                    let message = message.ok_or("the agent closed the connection")?;
+                    let message = message?.context("the agent closed the connection")?;
                     silent_at = Instant::now() + FRESH_FOR;
                     pause.reset();
                     self.on_message(message, &mut waiting, &mut writes)?;
                 }
                 Some(ask) = self.asks.recv() => {
                     number += 1;
-                    let sent = send(&mut to, ask, number, &mut waiting).await;
-                    sent.map_err(|error| error.to_string())?;
+                    send(&mut to, ask, number, &mut waiting).await?;
                 }
-                () = sleep_until(silent_at) => return Err("the agent is not responding".to_owned()),
+                () = sleep_until(silent_at) => bail!("the agent is not responding"),
             }
         }
     }
@@ -151,15 +148,14 @@ impl Link {
         message: Message,
         waiting: &mut BTreeMap<u64, Waiting>,
         writes: &mut Pause,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let Message { kind: which, body } = &message;
-        let bad = || format!("invalid message of kind {which}");
+        let bad = || anyhow!("invalid message of kind {which}");
         match *which {
             kind::SERVER => {
-                let Announcement { description, pause, votes, views } =
-                    message.json().map_err(|error| error.to_string())?;
+                let Announcement { description, pause, votes, views } = message.json()?;
                 if !votes {
-                    return Err(format!("the agent is 0.2.0: {}", wire::UPGRADE_STEP));
+                    bail!("the agent is 0.2.0: {}", wire::UPGRADE_STEP);
                 }
                 writes.announced(Some(pause));
                 self.shared.change(|state, _| {
@@ -192,7 +188,7 @@ impl Link {
                 }
             }
             kind::VOTE => {
-                let vote: Vote = message.json().map_err(|error| error.to_string())?;
+                let vote: Vote = message.json()?;
                 if let Some(Waiting::Vote(asker)) = waiting.remove(&vote.number) {
                     let _ = asker.send(vote);
                 }

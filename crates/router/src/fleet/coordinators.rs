@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context, bail};
 use plimsoll_node::backoff::Backoff;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::Code;
@@ -52,7 +53,7 @@ impl Following {
             let (address, identity) = (&route.address, self.identity.clone());
             let ended = tokio::select! {
                 () = stop.cancelled() => return,
-                () = Box::pin(route.until_relay_is_unneeded(identity)) => Err(self.coordinators.leave_relay(&route)),
+                () = Box::pin(route.until_relay_is_unneeded(identity)) => Err(anyhow::Error::msg(self.coordinators.leave_relay(&route))),
                 ended = Box::pin(self.session(&route, &stop, &mut pause)) => ended,
             };
             let Err(why) = ended else { return };
@@ -63,10 +64,10 @@ impl Following {
             }
             failures += 1;
             if failures == WARN_AFTER_ROUNDS * self.coordinators.count() {
-                tracing::warn!(code = %Code::NO_COORDINATOR, coordinator = address, why,
+                tracing::warn!(code = %Code::NO_COORDINATOR, coordinator = address, why = why.to_string(),
                     "no coordinator is reachable; continuing without one");
             } else {
-                tracing::debug!(address, why, "no connection to a coordinator");
+                tracing::debug!(address, why = why.to_string(), "no connection to a coordinator");
             }
             let ends_round = failures.is_multiple_of(self.coordinators.count());
             if ends_round && stop.run_until_cancelled(pause.wait()).await.is_none() {
@@ -80,14 +81,14 @@ impl Following {
         route: &Route,
         stop: &CancellationToken,
         pause: &mut Backoff,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let connecting = self.coordinators.connect(route, &self.identity);
-        let (to, mut from) = connecting.await.map_err(|error| error.to_string())?;
+        let (to, mut from) = connecting.await?;
         let (mut to, mut stopping) =
             (to.with_deadline(SILENCE), self.shared.reachability.stopping.subscribe());
         loop {
             let message = tokio::select! {
-                message = timeout(SILENCE, from.next()) => message.map_err(|_| "the coordinator is not responding")?,
+                message = timeout(SILENCE, from.next()) => message.context("the coordinator is not responding")?,
                 true = async { stopping.wait_for(|stopping| *stopping).await.is_ok() } => {
                     self.ports.in_service = false;
                     drop(to.send_json(ROUTER_PORTS, &self.ports).await);
@@ -96,20 +97,19 @@ impl Following {
                     return Ok(());
                 }
             };
-            let message = message.map_err(|error| error.to_string())?;
-            let message = message.ok_or("the coordinator closed the connection")?;
+            let message = message?.context("the coordinator closed the connection")?;
             if message.kind == REDIRECT {
-                self.coordinators
-                    .redirect(route, message.json().map_err(|error| error.to_string())?);
+                self.coordinators.redirect(route, message.json()?);
                 if route.is_relayed() {
                     continue;
                 }
-                return Err("the coordinator is a standby".to_owned());
+                bail!("the coordinator is a standby");
             }
             if message.kind != VIEW {
-                return Err(format!("message of unknown kind {}", message.kind));
+                bail!("message of unknown kind {}", message.kind);
             }
-            let ViewMessage { view, controls, source_works, .. } = ViewMessage::decode(&message)?;
+            let ViewMessage { view, controls, source_works, .. } =
+                ViewMessage::decode(&message).map_err(anyhow::Error::msg)?;
             if view.log_format.is_postgres() {
                 self.postgres.cancel();
                 return Ok(());
@@ -117,7 +117,7 @@ impl Following {
             pause.reset();
             self.shared.reachability.source_works.send_replace(Some(source_works));
             self.ports.problem = self.shared.reachability.report();
-            to.send_json(ROUTER_PORTS, &self.ports).await.map_err(|error| error.to_string())?;
+            to.send_json(ROUTER_PORTS, &self.ports).await?;
             let source = view.source.clone();
             self.coordinators.learn(&controls);
             for address in controls.servers.values().chain(controls.coordinators.values()) {
