@@ -13,7 +13,7 @@ use crate::cluster::Shipper;
 use crate::feed::snapshot::Cursor;
 use crate::feed::{ExcludedColumns, Tables};
 use crate::log::promise::{decode, encode};
-use crate::router::mysql::builtin::parse::{self, Request};
+use crate::router::mysql::builtin::{self, Request};
 use crate::router::statement::{
     Charset, Destination, Facts, Setting, SqlMode, classify, read_only,
 };
@@ -117,9 +117,9 @@ pub fn statement(bytes: &[u8]) {
         (true, false) => Charset::Plain,
         (true, true) => Charset::Shifting,
     };
-    match parse::parse(sql, &facts) {
+    match builtin::parse(sql, &facts) {
         Some(Request::Set(set)) => drop(set.bind(&[])),
-        Some(Request::Kill(_, id)) => drop(id.bind(&[]).map(|id| parse::integer(&id))),
+        Some(Request::Kill(_, id)) => drop(id.bind(&[]).map(|id| builtin::integer(&id))),
         _ => {}
     }
     crate::router::mysql::fuzzing::session_state(sql, &facts);

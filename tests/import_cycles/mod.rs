@@ -94,13 +94,11 @@ fn definition(path: &str, from: &Module, sources: &BTreeMap<Module, String>) -> 
     used.map_or(module.clone(), |used| definition(&used, &module, sources))
 }
 
-/// The imports between siblings that lie on a cycle, or between two. The children of the top-level folder `exempt` are left out.
-fn sibling_cycles(sources: &BTreeMap<Module, String>, exempt: Option<&str>) -> Vec<String> {
+/// The imports between siblings that lie on a cycle, or between two.
+fn sibling_cycles(sources: &BTreeMap<Module, String>) -> Vec<String> {
     cycles_by(sources, |path, from| {
         let to = definition(path, from, sources);
-        let is_inside = |module: &Module| module.first().map(String::as_str) == exempt;
-        let is_exempt = is_inside(from) && is_inside(&to) && from.get(1) != to.get(1);
-        (!to.starts_with(from) && !from.starts_with(&to) && !is_exempt).then_some(to)
+        (!to.starts_with(from) && !from.starts_with(&to)).then_some(to)
     })
 }
 
@@ -184,9 +182,7 @@ fn the_coordinator_imports_only_lower_layers() {
 fn no_crate_has_a_cycle_between_siblings() {
     let crates = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/crates")).unwrap();
     for package in crates.map(|entry| entry.unwrap().path()).chain([".".into(), "wal".into()]) {
-        // The one exception: each of these folders holds a part of the router's `Session`.
-        let exempt = package.ends_with("router").then_some("mysql");
-        let found = sibling_cycles(&sources_in(&package), exempt);
+        let found = sibling_cycles(&sources_in(&package));
         assert!(
             found.is_empty(),
             "in {package:?}, these imports form a cycle:\n{}",
@@ -205,8 +201,8 @@ fn a_cycle_through_a_re_export_is_found() {
         ];
         BTreeMap::from(files.map(|(module, code)| (module, code.to_owned())))
     };
-    assert_eq!(sibling_cycles(&sources("use crate::High;"), None).len(), 2);
-    assert_eq!(sibling_cycles(&sources("use crate::DefinedInTheRoot;"), None), [""; 0]);
+    assert_eq!(sibling_cycles(&sources("use crate::High;")).len(), 2);
+    assert_eq!(sibling_cycles(&sources("use crate::DefinedInTheRoot;")), [""; 0]);
 }
 
 #[test]

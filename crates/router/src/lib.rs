@@ -9,6 +9,7 @@ pub mod fleet;
 pub mod level;
 pub mod mysql;
 pub mod query;
+mod mutex;
 mod rejection;
 mod unreplicated;
 mod defaults;

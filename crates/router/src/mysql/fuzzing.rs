@@ -1,8 +1,9 @@
 //! Entry points for the fuzz targets into parsers that are private to this crate.
 
-use super::builtin::process_list::LoginIds;
+use super::backend::literal::Rows;
+use super::session::hand_over::replay::Replay;
 use super::session::held::{Ended, Held};
-use super::session::literal::Rows;
+use super::session::process_list::LoginIds;
 use crate::defaults::{Dialect, Variables};
 use crate::statement::changes::{Context, changes};
 use crate::statement::replication::{Edits, check};
@@ -34,11 +35,7 @@ pub fn session_state(bytes: &[u8], facts: &Facts) {
     replication(bytes, facts);
     let view = ("v".to_owned(), String::from_utf8_lossy(bytes).into_owned());
     let _ = crate::statement::views::Views::of(&[view], facts.flavor).named_in(bytes, facts);
-    super::hand_over::replay::Replay::default().note(
-        &[plimsoll_mysql::protocol::server::command::QUERY],
-        bytes,
-        facts,
-    );
+    Replay::default().note(&[plimsoll_mysql::protocol::server::command::QUERY], bytes, facts);
     let _ = crate::tls_requirement::check(Some(b"0"), Some(bytes));
     let dialect = Dialect { flavor: facts.flavor, version: (8, 0, 0) };
     drop(Variables::read(bytes).statement(&Variables::read(b"time_zone=;system_zone="), dialect));

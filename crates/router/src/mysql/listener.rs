@@ -7,28 +7,23 @@ use std::task::Poll;
 use std::time::Duration;
 
 use plimsoll_mysql::protocol::server::pipe::Pipe;
-use plimsoll_mysql::protocol::server::rsa_key::LazyRsaKey;
 use plimsoll_mysql::protocol::server::table;
 use plimsoll_mysql::protocol::server::tls::Tls;
 use plimsoll_node::config::RouterConfig;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::Shared;
-use super::cancel::{Cancels, announce};
 use super::error::Error;
-use super::login::directory::Directory;
-use super::login::repeats::Repeats;
-use super::login::users::Users;
 use super::login::{LoginAttempt, Refused};
-use super::routing::release_probe;
+use super::registry::{SessionSlot, Sessions};
+use super::release_probe;
 use super::session::Session;
-use super::session::catalog::{Catalogs, close_idle};
+use super::session::cancel::announce;
 use super::session::client::Client;
-use super::session::registry::{SessionSlot, Sessions};
+use super::shared::Shared;
 use crate::fleet::Fleet;
 
 /// Timeout for a client's login, like the servers' `connect_timeout`.
@@ -58,21 +53,7 @@ impl Front {
                 plimsoll_node::wire::Error::Bind { address: address.clone(), source }
             })?);
         }
-        let users = Users::new(&config.users);
-        let (sessions, profile) = (Arc::default(), Mutex::default());
-        let shared = Arc::new(Shared {
-            cancels: Cancels::default(),
-            catalogs: Catalogs::default(),
-            directory: Directory::default(),
-            repeats: Repeats::default(),
-            rsa_key: LazyRsaKey::default(),
-            config,
-            fleet,
-            users,
-            sessions,
-            profile,
-            tls,
-        });
+        let shared = Arc::new(Shared::new(config, fleet, tls));
         Ok(Front { listeners, shared })
     }
 
@@ -89,9 +70,12 @@ impl Front {
     pub async fn serve(mut self, stop: CancellationToken) {
         let tasks = TaskTracker::new();
         tasks.spawn(stop.clone().run_until_cancelled_owned(announce(self.shared.clone())));
-        tasks.spawn(stop.clone().run_until_cancelled_owned(close_idle(self.shared.clone())));
-        tasks
-            .spawn(stop.clone().run_until_cancelled_owned(release_probe::run(self.shared.clone())));
+        let shared = self.shared.clone();
+        let closing = async move { shared.catalogs.close_idle().await };
+        tasks.spawn(stop.clone().run_until_cancelled_owned(closing));
+        let shared = self.shared.clone();
+        let probing = async move { release_probe::run(&shared.connector).await };
+        tasks.spawn(stop.clone().run_until_cancelled_owned(probing));
         let logins = Arc::new(Semaphore::new(LOGINS));
         loop {
             let permit = logins.clone().acquire_owned();
@@ -173,7 +157,7 @@ async fn enter(
     let (id, from) = (slot.id, from.ip());
     let attempt = LoginAttempt { profile: &profile, shared, id, from };
     let connected = Instant::now();
-    let status = profile.greeting_status(shared).await;
+    let status = profile.greeting_status(&shared.connector, &shared.catalogs).await;
     if connected.elapsed() >= SLOW_GREETING {
         shared.fleet.login_failed("the source takes more than 1 s to answer it".to_owned());
     }

@@ -4,10 +4,6 @@
 //! an account in its cache. Under TLS, a wrong proof is followed by a request for the password. Other names go to
 //! `server_account`.
 
-pub(super) mod users;
-pub(super) mod greeting;
-pub(super) mod directory;
-pub(super) mod repeats;
 mod server_account;
 
 use std::io;
@@ -23,10 +19,10 @@ use plimsoll_mysql::protocol::server::handshake::{
 use plimsoll_mysql::protocol::server::pipe::Pipe;
 use plimsoll_node::explain::Code;
 
-use self::greeting::ServerProfile;
-use self::users::User;
-use super::Shared;
+use super::accounts::users::User;
 use super::error::Error;
+use super::greeting::ServerProfile;
+use super::shared::Shared;
 
 /// Why a login failed.
 #[derive(Debug)]
@@ -130,7 +126,7 @@ impl LoginAttempt<'_> {
         named: Option<&[u8]>,
         proof: Option<Vec<u8>>,
     ) -> Result<User, Refused> {
-        let user = self.shared.users.find(name);
+        let user = self.shared.connector.users.find(name);
         if user.is_none()
             && self.shared.config.server_accounts
             && let Ok(name) = std::str::from_utf8(name)

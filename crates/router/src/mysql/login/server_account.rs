@@ -16,11 +16,11 @@ use plimsoll_node::config::Secret;
 use plimsoll_node::explain::Code;
 use tokio::time::{Instant, timeout};
 
-use super::users::{Accepted, User};
 use super::{LoginAttempt, Refused, refuse};
+use crate::mysql::accounts::users::{Accepted, User};
 use crate::mysql::backend::Backend;
+use crate::mysql::catalog::CACHED_FOR;
 use crate::mysql::error::{CHECKING_LOGIN, Error};
-use crate::mysql::session::catalog::CACHED_FOR;
 
 /// For each server, before the next is asked.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
@@ -39,13 +39,14 @@ impl LoginAttempt<'_> {
         proof: Option<Vec<u8>>,
     ) -> Result<User, Refused> {
         let (began, is_mariadb) = (Instant::now(), self.profile.is_mariadb());
-        let known = self.shared.users.accepted(name).map(|known| known.user.credential());
+        let known = self.shared.connector.users.accepted(name).map(|known| known.user.credential());
         let known = known.filter(|known| *known != Credential::Password(Secret::new("")));
-        let accounts = match self.shared.directory.last(name, self.from).filter(|_| known.is_some())
-        {
-            Some(last) => Some(last),
-            None => self.accounts(name, began).await,
-        };
+        let accounts =
+            match self.shared.connector.directory.last(name, self.from).filter(|_| known.is_some())
+            {
+                Some(last) => Some(last),
+                None => self.accounts(name, began).await,
+            };
         let is_native = match (&accounts, &known) {
             (Some(accounts), _) => accounts.takes_native(&self.addresses(accounts), is_mariadb),
             (None, Some(known)) => matches!(known, Credential::Sha1(_)),
@@ -83,7 +84,7 @@ impl LoginAttempt<'_> {
     }
 
     async fn accounts(&self, name: &str, since: Instant) -> Option<Arc<Accounts>> {
-        self.shared.directory.read(&self.shared.fleet, name, self.from, since).await
+        self.shared.connector.directory.read(&self.shared.fleet, name, self.from, since).await
     }
 
     /// The addresses whose accounts must accept the client's credential.
@@ -177,7 +178,7 @@ impl LoginAttempt<'_> {
 
     /// Logs in at the source, or else at a replica. `None` for an account that the router cannot use.
     pub(super) async fn verify(&self, user: User) -> Result<Option<Accepted>, Error> {
-        let (users, fleet) = (&self.shared.users, &self.shared.fleet);
+        let (users, fleet) = (&self.shared.connector.users, &self.shared.fleet);
         let known = users.accepted(&user.name).filter(|known| known.user == user);
         if known.as_ref().is_some_and(|known| known.at.elapsed() < CACHED_FOR) {
             return Ok(known);
@@ -191,7 +192,11 @@ impl LoginAttempt<'_> {
             let at = Instant::now();
             let answer = timeout(
                 ANSWER_WITHIN,
-                fleet.watch_login(Box::pin(Backend::account_of(self.shared, &target, &user))),
+                fleet.watch_login(Box::pin(Backend::account_of(
+                    &self.shared.connector,
+                    &target,
+                    &user,
+                ))),
             )
             .await;
             let error =

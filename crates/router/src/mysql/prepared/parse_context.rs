@@ -6,7 +6,7 @@
 use mysql_common::collations::{Collation, CollationId};
 use plimsoll_mysql::protocol::server::command::INIT_DB;
 
-use crate::mysql::session::state::query;
+use crate::mysql::backend::query;
 
 /// The settings that change how the bytes of a statement are decoded.
 pub const CHARSET_SETTINGS: [&str; 4] =

@@ -12,9 +12,9 @@ use plimsoll_mysql::protocol::server::attributes;
 use super::parameters::{self, Value};
 use super::parse_context::ParseContext;
 use crate::level::ReadOptions;
+use crate::mysql::attributes::{OWN, read_options};
 pub use crate::mysql::backend::ConnectionNumber;
 use crate::mysql::error::Error;
-use crate::mysql::routing::attributes::{OWN, read_options};
 
 /// Limit for the texts and types of a session's statements. No well-behaved program reaches it.
 pub(in crate::mysql) const STATEMENTS_MAX: usize = 16 << 20;

@@ -10,14 +10,15 @@ use plimsoll_mysql::protocol::server::ok::Wants;
 use plimsoll_mysql::protocol::server::pipe::Pipe;
 use tokio::time::Instant;
 
-use super::registry::SessionSlot;
-use super::tracking::EXTRA;
 use crate::fleet::{Fleet, Target};
-use crate::mysql::cancel::{Activity, SessionIds};
+use crate::mysql::accounts::users::User;
+use crate::mysql::activity::{Activity, Running};
+use crate::mysql::backend::Backend;
+use crate::mysql::backend::markers::Markers;
+use crate::mysql::backend::outcome::Outcome;
+use crate::mysql::backend::tracking::EXTRA;
 use crate::mysql::login::Authenticated;
-use crate::mysql::login::users::User;
-use crate::mysql::routing::exchange::Outcome;
-use crate::mysql::routing::replication::Guard;
+use crate::mysql::registry::SessionSlot;
 
 /// A session's client.
 pub struct Client {
@@ -107,5 +108,54 @@ impl Client {
         let token = self.fleet.written(gtid, target, Instant::now() + TOKEN_WITHIN).await;
         // The next read that needs the token retries the lookup.
         token.ok().map(|token| token.to_string())
+    }
+}
+
+/// The ids that a session is known by.
+#[derive(Debug)]
+pub struct SessionIds {
+    /// The greeting's.
+    id: u32,
+    pub source: Option<Running>,
+    pub learned: Option<u32>,
+}
+
+impl SessionIds {
+    /// For a session that has no connection yet.
+    pub fn new(id: u32) -> SessionIds {
+        SessionIds { id, source: None, learned: None }
+    }
+
+    /// The locks that one of the session's connections is to hold.
+    pub fn markers_for(&self, backend: &Backend) -> Markers {
+        let thread = backend.greeting.session;
+        let is_source = |(at, id): &Running| *id == thread && *at == backend.target;
+        let source_thread = self.source.as_ref().is_some_and(is_source).then_some(thread);
+        Markers { id: Some(self.id), source_thread, learned: self.learned }
+    }
+}
+
+/// What the replication guard remembers of a session.
+#[derive(Debug, Default)]
+pub struct Guard {
+    /// See `Edits::InDump`.
+    pub in_dump: bool,
+    /// The current command calls a procedure that could not be checked.
+    pub unchecked: bool,
+    /// See `Findings::changes_server`.
+    pub changes_server: bool,
+    /// `sql_log_bin` was switched off by a command that then failed.
+    pub bypassed: bool,
+    /// Stored code has failed on MariaDB, which then never reports the variables that it has set.
+    pub unreported: bool,
+}
+
+impl Guard {
+    /// Whether the variables that the server has reported show that writes may have bypassed the binary log.
+    /// It reports only the last value, and a procedure may have switched it on again.
+    pub fn is_bypassed(&self, reported: &[(String, String)]) -> bool {
+        reported
+            .iter()
+            .any(|(name, value)| name == "sql_log_bin" && (value != "ON" || self.unchecked))
     }
 }

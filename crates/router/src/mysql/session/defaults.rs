@@ -7,16 +7,15 @@ use plimsoll_mysql::protocol::Error;
 use plimsoll_mysql::server::Flavor;
 
 use super::Session;
-use super::state::query;
 use crate::defaults::{CHARSETS, Variables};
-use crate::mysql::backend::Backend;
-use crate::mysql::routing::exchange::Outcome;
+use crate::mysql::backend::outcome::Outcome;
+use crate::mysql::backend::{Backend, query};
 
 impl Session {
     /// At a login or a reset. `age`: how old the router's knowledge of the source may be.
-    pub(in crate::mysql) async fn take_defaults(&mut self, age: Duration) {
+    pub(super) async fn take_defaults(&mut self, age: Duration) {
         let (shared, user) = (&self.shared, &self.client.user);
-        self.state.defaults = shared.catalogs.of(user).defaults(shared, user, age).await;
+        self.state.defaults = shared.catalogs.of(user).defaults(&shared.connector, user, age).await;
         let Some(wanted) = self.wanted_defaults() else { return };
         for name in ["sql_mode", "wait_timeout"] {
             if let Some(value) = wanted.get(name) {
@@ -51,7 +50,7 @@ impl Session {
     ///
     /// # Errors
     /// The connection is lost, or a replica refuses a value. The source serves the session in any case.
-    pub(in crate::mysql) async fn apply_defaults(
+    pub(super) async fn apply_defaults(
         &mut self,
         backend: &mut Backend,
         outcome: &mut Outcome,

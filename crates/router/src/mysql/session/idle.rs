@@ -50,14 +50,14 @@ impl IdleTimer {
 
 impl Session {
     /// For one wait for a command.
-    pub(in crate::mysql) fn idle_timer(&self) -> IdleTimer {
+    pub(super) fn idle_timer(&self) -> IdleTimer {
         let source = self.source_connection.as_ref().map(|(_, number)| *number);
         let has_others = self.backends.iter().any(|backend| Some(backend.number) != source);
         IdleTimer { due: has_others.then(|| Instant::now() + IDLE_AFTER), spare: Vec::new() }
     }
 
     /// The timer has elapsed.
-    pub(in crate::mysql) async fn release_replicas(&mut self, timer: &mut IdleTimer) {
+    pub(super) async fn release_replicas(&mut self, timer: &mut IdleTimer) {
         let may_keep = std::mem::take(&mut timer.spare).is_empty();
         let source = self.shared.fleet.source().ok();
         let used = [
@@ -100,7 +100,7 @@ impl Session {
     }
 
     /// Before a statement that asks about the last one: opens a connection in the state of the one that was closed.
-    pub(in crate::mysql) async fn restore_last(&mut self) {
+    pub(super) async fn restore_last(&mut self) {
         let Some(released) = self.released.take() else { return };
         if released.opened == self.opened
             && self.last.as_ref() == Some(&released.server)

@@ -12,11 +12,11 @@ use tokio::time::sleep;
 
 use super::Session;
 use super::held::{Question, VARIABLES_MAX};
-use super::literal::{Rows, columns_for, number};
 use crate::fleet::Target;
 use crate::level::ReadOptions;
+use crate::mysql::backend::literal::{Rows, columns_for, number};
+use crate::mysql::backend::outcome::Outcome;
 use crate::mysql::error::Error;
-use crate::mysql::routing::exchange::Outcome;
 use crate::statement::changes::Resource;
 use crate::statement::{Destination, Setting, Verdict, plain_name, reads_unknown_variable};
 
@@ -28,18 +28,14 @@ const NO_SUCH_VARIABLE: [u16; 2] = [1193, 1238];
 const INVALID_LOCK_NAME: [u16; 3] = [1059, 3057, 4163];
 
 /// The connection is gone.
-pub(in crate::mysql) struct Lost;
+pub(super) struct Lost;
 
 /// The rows, or the number of the server's error.
 type Answer = Result<Rows, u16>;
 
 impl Session {
     /// An error does not say whether a transaction is open now.
-    pub(in crate::mysql) async fn ask_what_changed(
-        &mut self,
-        target: &Target,
-        outcome: &mut Outcome,
-    ) {
+    pub(super) async fn ask_what_changed(&mut self, target: &Target, outcome: &mut Outcome) {
         if let Some(backend) = self.backend(target)
             && backend.ask_what_changed(outcome).await.is_err()
         {
@@ -49,7 +45,7 @@ impl Session {
     }
 
     /// Classifies SQL. If only open questions keep it from a replica, they are asked first.
-    pub(in crate::mysql) async fn judge_free(
+    pub(super) async fn judge_free(
         &mut self,
         sql: &[u8],
         from_attributes: ReadOptions,
@@ -73,7 +69,7 @@ impl Session {
     }
 
     /// Asks the chosen questions. One that the server refuses, perhaps after a late KILL QUERY, stays open.
-    pub(in crate::mysql) async fn inspect(&mut self, chosen: fn(&Question) -> bool) {
+    pub(super) async fn inspect(&mut self, chosen: fn(&Question) -> bool) {
         let questions: Vec<Question> =
             self.held.questions().filter(|q| chosen(q)).cloned().collect();
         let mut variables = Vec::new();
@@ -101,7 +97,7 @@ impl Session {
 
     /// Before the session leaves a former source, reads the state that can be replayed elsewhere. This releases named
     /// locks, which no longer exclude anyone there.
-    pub(in crate::mysql) async fn inspect_former_source(&mut self) {
+    pub(super) async fn inspect_former_source(&mut self) {
         let hidden = self.held.ran_stored_code();
         let may_have_locks = hidden || self.held.has_named_locks();
         let lost = may_have_locks && self.release_locks().await.is_err();
@@ -119,7 +115,7 @@ impl Session {
         self.facts.pinned = self.held.pins_reads();
     }
 
-    pub(in crate::mysql) async fn select(&mut self, sql: &str) -> Result<Answer, Lost> {
+    pub(super) async fn select(&mut self, sql: &str) -> Result<Answer, Lost> {
         let (shared, attributes) = (self.shared.clone(), self.client.has_attributes());
         let backend = self.source_backend().ok_or(Lost)?;
         let target = backend.target.clone();
@@ -201,7 +197,7 @@ impl Session {
         }
     }
 
-    pub(in crate::mysql) async fn read_insert_id(&mut self) -> Result<bool, Lost> {
+    pub(super) async fn read_insert_id(&mut self) -> Result<bool, Lost> {
         let id = self.select_number("LAST_INSERT_ID()").await?.ok().flatten();
         self.last_insert_id = id.or(self.last_insert_id);
         Ok(id.is_some())

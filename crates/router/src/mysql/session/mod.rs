@@ -1,17 +1,25 @@
 //! One client's session: reads each command and routes it.
+//!
+//! `routing` chooses the server, and `exchange` relays the answer. `builtin`, `prepared`, `cancel` and `hand_over` handle
+//! the commands that cannot simply be relayed.
 
+mod builtin;
+pub(super) mod cancel;
 pub(super) mod client;
-pub(super) mod state;
+mod connections;
+mod context;
+mod defaults;
+mod exchange;
+pub(super) mod hand_over;
 pub(super) mod held;
-pub(super) mod record;
-pub(super) mod inspect;
-pub(super) mod literal;
-pub(super) mod tracking;
-pub(super) mod defaults;
-pub(super) mod idle;
-pub(super) mod source_connection;
-pub(super) mod registry;
-pub(super) mod catalog;
+mod idle;
+mod inspect;
+mod prepared;
+pub(super) mod process_list;
+mod record;
+mod routing;
+mod source_connection;
+mod state;
 
 use std::io;
 use std::sync::Arc;
@@ -24,16 +32,17 @@ use plimsoll_mysql::protocol::server::{attributes, table};
 use tokio::time::{Instant, timeout};
 
 use self::client::Client;
+use self::context::CommandContext;
 use self::held::Held;
 use self::idle::Released;
+use self::routing::read_only::ReadOnly;
+use self::routing::reads::Reads;
 use self::state::State;
-use super::Shared;
+use super::attributes::read_options;
 use super::backend::{Backend, ConnectionNumber};
 use super::error::Error;
 use super::prepared::statements::Statements;
-use super::routing::places::CommandContext;
-use super::routing::read_only::ReadOnly;
-use super::routing::reads::Reads;
+use super::shared::Shared;
 use crate::fleet::{Admission, Need, Target, Unserved};
 use crate::level::ReadOptions;
 use crate::statement::{Destination, Facts, Trace, Transaction, Verdict, Why, classify, is_local};
@@ -61,31 +70,31 @@ impl From<Unserved> for Stopped {
 }
 
 pub struct Session {
-    pub(super) shared: Arc<Shared>,
-    pub(super) client: Client,
+    shared: Arc<Shared>,
+    pub client: Client,
     /// One at each server at most.
-    pub(super) backends: Vec<Backend>,
+    backends: Vec<Backend>,
     /// How many connections the session has opened.
-    pub(super) opened: u32,
+    opened: u32,
     /// The source connection, which takes the session's writes and has the state that cannot be replayed.
-    pub(super) source_connection: Option<(Target, ConnectionNumber)>,
+    source_connection: Option<(Target, ConnectionNumber)>,
     /// Where the last statement ran.
-    pub(super) last: Option<Target>,
-    pub(super) state: State,
-    pub(super) statements: Statements,
-    pub(super) reads: Reads,
-    pub(super) read_only: ReadOnly,
-    pub(super) released: Option<Released>,
-    pub(super) facts: Facts,
-    pub(super) status: Status,
+    last: Option<Target>,
+    state: State,
+    statements: Statements,
+    reads: Reads,
+    read_only: ReadOnly,
+    released: Option<Released>,
+    facts: Facts,
+    pub status: Status,
     /// The state that only the source connection has.
-    pub(super) held: Held,
-    pub(super) admission: Admission,
+    held: Held,
+    admission: Admission,
     /// When the source connection last got a command.
-    pub(super) source_used: Instant,
+    source_used: Instant,
     /// After `SET TRANSACTION`, statements go to the source until a transaction has used it.
-    pub(super) next_at_source: bool,
-    pub(super) last_insert_id: Option<u64>,
+    next_at_source: bool,
+    last_insert_id: Option<u64>,
 }
 
 impl Session {
@@ -186,7 +195,7 @@ impl Session {
         }
     }
 
-    pub(super) async fn refuse(&mut self, sequence: u8, error: &Error) -> io::Result<()> {
+    async fn refuse(&mut self, sequence: u8, error: &Error) -> io::Result<()> {
         self.client.pipe.put_packet(sequence, &error.packet());
         self.client.pipe.flush().await
     }
@@ -254,7 +263,7 @@ impl Session {
     }
 
     /// Classifies SQL, and merges its hint with the options from query attributes.
-    pub(super) fn judge(&self, sql: &[u8], from_attributes: ReadOptions) -> Result<Verdict, Error> {
+    fn judge(&self, sql: &[u8], from_attributes: ReadOptions) -> Result<Verdict, Error> {
         let mut verdict = classify(sql, &self.facts)?;
         verdict.options = verdict.options.or(from_attributes);
         if let Some(token) = verdict.options.own_token() {
@@ -269,7 +278,7 @@ impl Session {
         Ok(verdict)
     }
 
-    pub(super) async fn query(&mut self, command: &mut Command) -> Result<(), Stopped> {
+    async fn query(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let Verdict { place, options } = if command.held {
             let sql = command.payload().get(1..).unwrap_or_default();
             let (from_attributes, sql) = self.attributes(sql)?;
@@ -300,7 +309,7 @@ impl Session {
     }
 
     /// Waits until the source is fresh enough for a read that runs there. A read in a transaction does not wait.
-    pub(super) async fn wait_fresh_at_source(
+    async fn wait_fresh_at_source(
         &mut self,
         context: &CommandContext,
         options: &ReadOptions,
@@ -319,20 +328,17 @@ impl Session {
     }
 
     /// Splits a query into the read options of its attributes, and its SQL.
-    pub(super) fn attributes<'a>(
-        &self,
-        payload: &'a [u8],
-    ) -> Result<(ReadOptions, &'a [u8]), Error> {
+    fn attributes<'a>(&self, payload: &'a [u8]) -> Result<(ReadOptions, &'a [u8]), Error> {
         if !self.client.has_attributes() {
             return Ok((ReadOptions::default(), payload));
         }
         let split = attributes::split(payload);
         let (all, sql) = split.map_err(|_| Error::Malformed { what: "query attributes" })?;
-        Ok((super::routing::attributes::read_options(all)?, sql))
+        Ok((read_options(all)?, sql))
     }
 
     /// Applies `is` to the SQL of a command, if it has any.
-    pub(super) fn sql<T>(
+    fn sql<T>(
         &mut self,
         command: &Command,
         context: &CommandContext,
@@ -365,7 +371,7 @@ impl Session {
         Ok(())
     }
 
-    pub(super) fn set_database(&mut self, name: &[u8]) {
+    fn set_database(&mut self, name: &[u8]) {
         self.state.set_database(name);
         self.facts.local_database = is_local(name);
         self.repeated_at_last();
@@ -385,7 +391,7 @@ impl Session {
     }
 
     /// The connection where the last statement ran has the newest setting, since it was made there.
-    pub(super) fn repeated_at_last(&mut self) {
+    fn repeated_at_last(&mut self) {
         let version = self.state.version();
         if let Some(backend) = self.last_backend() {
             // The setting may have changed the access mode. So a read-only connection replays it, followed by READ
@@ -395,20 +401,20 @@ impl Session {
     }
 
     /// The connection where the last statement ran, if it is still there.
-    pub(super) fn last_backend(&mut self) -> Option<&mut Backend> {
+    fn last_backend(&mut self) -> Option<&mut Backend> {
         let last = self.last.as_ref()?;
         self.backends.iter_mut().find(|backend| backend.target == *last)
     }
 
     /// An OK of the router's own.
-    pub(super) fn send_ok(&mut self, command: &Command) {
+    fn send_ok(&mut self, command: &Command) {
         let mut packet = bytes::BytesMut::new();
         table::ok(&mut packet, 0, self.status);
         self.client.pipe.put_packet(command.sequence.wrapping_add(1), &packet);
     }
 
     /// When a statement that begins now gives up waiting for a server.
-    pub(super) fn deadline(&self, options: &ReadOptions) -> Instant {
+    fn deadline(&self, options: &ReadOptions) -> Instant {
         let max_wait: Duration =
             self.reads.max_wait(options).unwrap_or(self.shared.config.max_wait);
         Instant::now() + max_wait

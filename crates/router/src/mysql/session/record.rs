@@ -4,14 +4,15 @@ use plimsoll_mysql::protocol::server::answer::Expected;
 use plimsoll_mysql::protocol::server::command::Command;
 use plimsoll_mysql::server::Flavor;
 
+use super::context::CommandContext;
+use super::exchange::PACKET_TOO_LARGE;
 use super::held::{Ended, Question};
-use super::state::{compute, query};
-use super::tracking;
+use super::state::compute;
 use super::{Session, Stopped};
+use crate::mysql::backend::outcome::Outcome;
+use crate::mysql::backend::{query, tracking};
 use crate::mysql::error::Error;
 use crate::mysql::prepared::parameters::Value;
-use crate::mysql::routing::exchange::{Outcome, PACKET_TOO_LARGE};
-use crate::mysql::routing::places::CommandContext;
 use crate::statement::changes::{
     Change, Changes, Context, Resource, StoredCode, changes, may_create_state,
 };
@@ -23,7 +24,7 @@ impl Session {
     }
 
     /// The effects of a `COM_QUERY`. Must be read before it runs, because it may change how SQL is parsed.
-    pub(in crate::mysql) fn changes_of_query(
+    pub(super) fn changes_of_query(
         &self,
         command: &Command,
         place: &Destination,
@@ -38,7 +39,7 @@ impl Session {
     }
 
     /// The same for a prepared statement.
-    pub(in crate::mysql) fn changes_of_execution(
+    pub(super) fn changes_of_execution(
         &mut self,
         command: &Command,
         context: &CommandContext,
@@ -64,7 +65,7 @@ impl Session {
     }
 
     /// Runs a SET of session variables. Constants need no source connection.
-    pub(in crate::mysql) async fn set(
+    pub(super) async fn set(
         &mut self,
         command: &mut Command,
         place: Destination,
@@ -92,7 +93,7 @@ impl Session {
     }
 
     /// Records the effects of the command that has just run.
-    pub(in crate::mysql) async fn record(&mut self, changes: Option<Changes>, outcome: &Outcome) {
+    pub(super) async fn record(&mut self, changes: Option<Changes>, outcome: &Outcome) {
         // The server closes the connection on such a packet, and has not run it.
         let too_large = outcome.failed == Some(PACKET_TOO_LARGE) && self.source_backend().is_none();
         if let Some(changes) = changes.filter(|_| !too_large) {
@@ -164,7 +165,7 @@ impl Session {
     }
 
     /// Keeps settings for the session's other connections. `false` if there are none, or no room.
-    pub(in crate::mysql) fn replay_later(&mut self, mut settings: Vec<Setting>) -> bool {
+    pub(super) fn replay_later(&mut self, mut settings: Vec<Setting>) -> bool {
         let mariadb = self.facts.flavor == Flavor::Mariadb;
         if let Some(hidden) = tracking::hidden(&settings) {
             self.client.hidden = hidden;

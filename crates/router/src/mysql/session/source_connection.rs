@@ -13,9 +13,9 @@ use tokio::time::{Instant, sleep};
 
 use super::Session;
 use crate::fleet::Target;
+use crate::mysql::backend::outcome::Outcome;
 use crate::mysql::backend::{Backend, ConnectionNumber};
 use crate::mysql::error::Error;
-use crate::mysql::routing::exchange::Outcome;
 use crate::statement::Transaction;
 use crate::statement::changes::Resource;
 
@@ -37,13 +37,13 @@ impl Session {
     }
 
     /// The source connection, if it has or may have state of the session.
-    pub(in crate::mysql) fn needed_source(&self) -> Option<ConnectionNumber> {
+    pub(super) fn needed_source(&self) -> Option<ConnectionNumber> {
         let (_, number) = self.source_connection.as_ref()?;
         (self.depends_on_source() || self.held.ran_stored_code()).then_some(*number)
     }
 
     /// The source connection, unless it is closed.
-    pub(in crate::mysql) fn source_backend(&mut self) -> Option<&mut Backend> {
+    pub(super) fn source_backend(&mut self) -> Option<&mut Backend> {
         let (_, number) = self.source_connection.as_ref()?;
         let backend = self.backends.iter_mut().find(|backend| backend.number == *number)?;
         (!backend.pipe.has_unexpected_input()).then_some(backend)
@@ -63,7 +63,7 @@ impl Session {
     ///
     /// # Errors
     /// The session has lost a transaction or other state with its source connection.
-    pub(in crate::mysql) async fn check_source(&mut self, command: u8) -> Result<(), Error> {
+    pub(super) async fn check_source(&mut self, command: u8) -> Result<(), Error> {
         // They discard the state, or have no answer.
         let exempt = [RESET_CONNECTION, CHANGE_USER, STMT_CLOSE].contains(&command);
         if exempt || self.needed_source().is_none() {
@@ -115,7 +115,7 @@ impl Session {
     ///
     /// # Errors
     /// The session has lost a transaction or other state with it.
-    pub(in crate::mysql) async fn leave_source(&mut self) -> Result<(), Error> {
+    pub(super) async fn leave_source(&mut self) -> Result<(), Error> {
         self.inspect_former_source().await;
         let rolled_back = self.has_source_transaction();
         let Some((source_target, _)) = self.source_connection.take() else { return Ok(()) };
@@ -138,7 +138,7 @@ impl Session {
     }
 
     /// After every command.
-    pub(in crate::mysql) async fn keep_source_alive(&mut self) {
+    pub(super) async fn keep_source_alive(&mut self) {
         if self.needed_source().is_none() || self.source_used.elapsed() < KEEP_ALIVE_GAP {
             return;
         }
@@ -150,7 +150,7 @@ impl Session {
 }
 
 /// The connection to `target`, and connection `source` if that is another one.
-pub(in crate::mysql) fn pick<'a>(
+pub(super) fn pick<'a>(
     backends: &'a mut [Backend],
     target: &Target,
     source: Option<ConnectionNumber>,
@@ -167,7 +167,7 @@ pub(in crate::mysql) fn pick<'a>(
 }
 
 /// Awaits a statement that runs on another server while the source connection is idle.
-pub(in crate::mysql) async fn keeping_alive<T>(
+pub(super) async fn keeping_alive<T>(
     idle: Option<&mut Backend>,
     mut running: Pin<&mut impl Future<Output = T>>,
 ) -> T {

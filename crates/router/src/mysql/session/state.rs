@@ -3,22 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_mysql::protocol::server::ok::Status;
 use plimsoll_node::cluster::MemberName;
 
 use crate::defaults::{Variables, literal};
+use crate::mysql::backend::query;
+use crate::mysql::catalog::Defaults;
 use crate::mysql::prepared::parse_context::{CHARSET_SETTINGS, EXPRESSION_SETTINGS, ParseContext};
 use crate::statement::Setting;
-
-/// What a new session of one account has on the source.
-#[derive(Debug)]
-pub struct Defaults {
-    /// After `COM_RESET_CONNECTION`.
-    pub global: Variables,
-    /// After a login, which also runs `init_connect`.
-    pub login: Variables,
-    pub status: Status,
-}
 
 /// Settings in the order in which they were last set, and the default database.
 #[derive(Debug, Clone, Default)]
@@ -47,10 +38,7 @@ pub struct State {
 /// Servers have some hundred variables, whose values are short.
 const SETTINGS_MAX: usize = 256 << 10;
 const COM_INIT_DB: u8 = 0x02;
-const COM_QUERY: u8 = 0x03;
 const COM_SET_OPTION: u8 = 0x1b;
-/// The prefix of a query without attributes, for a server that expects query attributes.
-const NO_ATTRIBUTES: [u8; 2] = [0, 1];
 
 impl State {
     pub fn new(database: Option<Vec<u8>>) -> State {
@@ -222,12 +210,6 @@ pub fn compute(settings: &mut [Setting], reported_values: &[(String, String)]) -
         setting.sql = format!("{name}='{value}'").into_bytes();
         true
     })
-}
-
-/// A `COM_QUERY` of our own.
-pub fn query(sql: &[u8], attributes: bool) -> Vec<u8> {
-    let none: &[u8] = if attributes { &NO_ATTRIBUTES } else { &[] };
-    [&[COM_QUERY], none, sql].concat()
 }
 
 #[cfg(test)]
