@@ -75,7 +75,7 @@ mod views;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use metrics::histogram;
@@ -96,6 +96,7 @@ pub use server::Seen;
 pub use status::{Role, ServerStatus};
 pub use target::Target;
 
+use crate::mutex::lock;
 use closed::Closed;
 use coordinators::Following;
 use names::{Names, named};
@@ -151,7 +152,7 @@ struct Wanted {
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
         // Each update is a single assignment, so a panic leaves nothing half-done.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     fn change(&self, change: impl FnOnce(&mut State, Instant)) {

@@ -1,13 +1,14 @@
 //! What one session is doing, for the sessions that may kill it.
 
 use std::pin::pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use crate::fleet::Target;
+use crate::mutex::lock;
 
 /// A server, and a connection's thread id there.
 pub type Running = (Target, u32);
@@ -37,7 +38,7 @@ struct State {
 
 impl Activity {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// A command has arrived. An earlier `KILL QUERY` does not concern it.

@@ -2,12 +2,13 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio_util::sync::CancellationToken;
 
 use super::activity::{Activity, Running};
 use super::error::Error;
+use crate::mutex::lock;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Entry {
@@ -46,7 +47,7 @@ fn draw(source_thread: u32, random: u32) -> u32 {
 
 impl Sessions {
     fn lock(&self) -> MutexGuard<'_, HashMap<u32, Entry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.entries)
     }
 
     /// A slot for a client that has not logged in yet. `None` if `limit` is reached.

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use mysql_async::{Conn, OptsBuilder, Pool, PoolConstraints, PoolOpts};
@@ -14,6 +14,7 @@ use super::Error;
 use super::error::ROW_MAX;
 use crate::defaults::Variables;
 use crate::fleet::Target;
+use crate::mutex::lock;
 
 /// A connection that is unused for this long is closed.
 const IDLE: Duration = Duration::from_secs(60);
@@ -63,7 +64,7 @@ impl Pools {
     }
 
     fn defaults(&self) -> MutexGuard<'_, HashMap<Target, (Instant, Defaults)>> {
-        self.defaults.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.defaults)
     }
 
     /// Notes a read. Returns whether the server's defaults are being followed.
@@ -80,7 +81,7 @@ impl Pools {
 
     /// Replaces the server's connections for reads if their defaults have changed.
     pub(crate) fn set_defaults(&self, target: &Target, defaults: Option<Defaults>) {
-        let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pools = lock(&self.pools);
         let mut all = self.defaults();
         let (_, known) =
             all.entry(target.clone()).or_insert_with(|| (Instant::now(), Defaults::default()));
@@ -116,7 +117,7 @@ impl Pools {
     }
 
     async fn pool(&self, target: &Target, access: Access) -> std::io::Result<Routed> {
-        let pools = || self.pools.lock().unwrap_or_else(PoisonError::into_inner);
+        let pools = || lock(&self.pools);
         let key = (target.clone(), access);
         if let Some(known) = pools().get(&key).filter(|known| known.at.elapsed() < RESOLVE_AFTER) {
             return Ok(known.pool.clone());

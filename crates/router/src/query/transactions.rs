@@ -1,7 +1,7 @@
 //! Transactions that go on over several requests: each holds a connection, until it ends or is idle for too long.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use mysql_async::Conn;
@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::Error;
 use crate::fleet::{Admission, Reading, Target};
+use crate::mutex::lock;
 
 /// Where a transaction lives.
 pub enum Location {
@@ -60,7 +61,7 @@ impl Transactions {
     }
 
     fn all(&self) -> MutexGuard<'_, HashMap<String, Arc<Turn<Option<Open>>>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.open)
     }
 
     /// Fails if the limit of open transactions is reached.

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use plimsoll_mysql::access::Admission;
 use plimsoll_mysql::protocol::server::handshake::Credential;
@@ -10,6 +10,7 @@ use plimsoll_node::config::{PasswordSha1, RouterUser, Secret, ServerConfig, TlsM
 use tokio::time::Instant;
 
 use crate::fleet::Target;
+use crate::mutex::lock;
 
 #[derive(Debug, Clone, Eq)]
 pub struct User(Arc<Login>, Option<Arc<Admission>>);
@@ -158,7 +159,7 @@ impl Users {
     }
 
     fn all_accepted(&self) -> MutexGuard<'_, HashMap<String, Accepted>> {
-        self.accepted.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.accepted)
     }
 
     pub fn accepted(&self, name: &str) -> Option<Accepted> {
