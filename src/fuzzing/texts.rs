@@ -135,7 +135,7 @@ pub fn statement(bytes: &[u8]) {
     assert_eq!(after_comment, verdict, "a comment changes nothing");
     if let Ok(verdict) = classify(&[b"CALL p();", sql].concat(), &facts) {
         assert!(
-            matches!(verdict.place, Destination::Source { .. }),
+            matches!(verdict.destination, Destination::Source { .. }),
             "what follows a write is none less"
         );
     }

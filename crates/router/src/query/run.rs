@@ -51,11 +51,11 @@ impl Api {
         let options = verdict.options.or(ask.options.clone());
         self.check_token(&options)?;
         if let Some(name) = &ask.transaction {
-            return self.in_transaction(name, ask, &verdict.place, page).await;
+            return self.in_transaction(name, ask, &verdict.destination, page).await;
         }
         let deadline = Instant::now() + options.max_wait.unwrap_or(self.config.max_wait);
         self.guard_replication(ask, &facts, deadline).await?;
-        match (verdict.place, &ask.key) {
+        match (verdict.destination, &ask.key) {
             (Destination::Read, _) => self.read(ask, &options, page, deadline).await,
             (Destination::Source { .. }, None) => self.write(ask, page, deadline).await,
             (Destination::Source { .. }, Some(key)) if ask.stays_in_transaction() => {
@@ -298,12 +298,12 @@ impl Api {
         &self,
         name: &str,
         ask: &Ask,
-        place: &Destination,
+        destination: &Destination,
         page: &mut Page,
     ) -> Result<Option<Token>, Error> {
         let mut turn = self.transactions.turn(name)?;
         let Some(open) = turn.as_mut() else { return Err(Error::NoTransaction(name.to_owned())) };
-        match (place, &open.location) {
+        match (destination, &open.location) {
             (Destination::Read, Location::Reader(reading))
                 if self.needs_source(reading, ask).await? =>
             {

@@ -91,9 +91,11 @@ fn stays(first: Token<'_>) -> bool {
 pub fn judge(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Destination, BadReadOptions> {
     let prefixed = skip_statement_prefix(tokens);
     Ok(match judge_plain(tokens, facts)? {
-        place @ (Destination::Read | Destination::Last | Destination::Source { .. }) => place,
+        destination @ (Destination::Read | Destination::Last | Destination::Source { .. }) => {
+            destination
+        }
         _ if prefixed => source(Why::Setting, Trace::Unknown),
-        place => place,
+        destination => destination,
     })
 }
 
@@ -108,7 +110,7 @@ fn judge_plain(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Destination, Ba
         _ if first.is("SET") => return set(tokens, facts),
         _ if first.is("DO") => match read(tokens, facts) {
             Destination::Read | Destination::Last => source(Why::Write, Trace::None),
-            place => place,
+            destination => destination,
         },
         _ if first.is("USE") => use_database(tokens),
         _ if first.is("BEGIN") => begin(tokens),
@@ -386,8 +388,8 @@ pub fn both(one: Destination, next: Destination) -> Result<Destination, BadReadO
 }
 
 /// Why a statement needs the source, if it does, and what it leaves when it runs there among others.
-fn at_source(place: &Destination) -> (Option<Why>, Trace) {
-    match place {
+fn at_source(destination: &Destination) -> (Option<Why>, Trace) {
+    match destination {
         Destination::Source { why, trace } => (Some(*why), *trace),
         Destination::Settings(_) | Destination::Use(_) => (Some(Why::Setting), Trace::Session),
         Destination::Begin { .. } | Destination::End => (Some(Why::Transaction), Trace::None),
@@ -396,10 +398,10 @@ fn at_source(place: &Destination) -> (Option<Why>, Trace) {
 }
 
 /// Adjusts a statement's route to the session's state.
-pub fn in_session(place: Destination, facts: &Facts) -> Destination {
+pub fn in_session(destination: Destination, facts: &Facts) -> Destination {
     let writes = facts.transaction == Transaction::ReadWrite;
     let idle = facts.transaction == Transaction::None;
-    match place {
+    match destination {
         Destination::Read if writes || idle && !facts.autocommit => {
             source(Why::Transaction, Trace::None)
         }
@@ -409,7 +411,7 @@ pub fn in_session(place: Destination, facts: &Facts) -> Destination {
         Destination::Begin { read_only } => {
             Destination::Begin { read_only: read_only && !writes && !facts.pinned }
         }
-        place => place,
+        destination => destination,
     }
 }
 

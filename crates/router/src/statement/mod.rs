@@ -43,7 +43,7 @@ use super::level::{BadReadOptions, ReadOptions};
 /// The classification of a statement, or of several in one packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
-    pub place: Destination,
+    pub destination: Destination,
     /// The read options in its hint.
     pub options: ReadOptions,
 }
@@ -186,15 +186,15 @@ pub enum Own {
 /// An invalid hint, `SET plimsoll_…` or `SHOW PLIMSOLL …`. The SQL must not run.
 pub fn classify(sql: &[u8], facts: &Facts) -> Result<Verdict, BadReadOptions> {
     let mut tokens = facts.tokens(sql);
-    let mut place: Option<Destination> = None;
+    let mut destination: Option<Destination> = None;
     while tokens.begin_statement() {
         let next = judge::judge(&mut tokens, facts)?;
-        place = Some(match place {
+        destination = Some(match destination {
             None => next,
             Some(before) => judge::both(before, next)?,
         });
     }
     let nothing = Destination::Source { why: Why::Write, trace: Trace::None };
-    let place = judge::in_session(place.unwrap_or(nothing), facts);
-    Ok(Verdict { place, options: tokens.filter.options.transpose()?.unwrap_or_default() })
+    let destination = judge::in_session(destination.unwrap_or(nothing), facts);
+    Ok(Verdict { destination, options: tokens.filter.options.transpose()?.unwrap_or_default() })
 }

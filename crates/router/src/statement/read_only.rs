@@ -155,7 +155,7 @@ pub fn usage(sql: &[u8], facts: &Facts) -> Usage {
     let starts = |first: &str, second: &str| matches!(head.as_slice(), [one, two, ..] if one.is(first) && two.is(second));
     let first_is = |words: &[&str]| head.first().is_some_and(|first| first.is_any(words));
     let listed = || parse(head.get(2..).unwrap_or_default()).filter(|_| head.len() < 12);
-    match verdict.place {
+    match verdict.destination {
         Destination::Read if facts.local_database => Usage::Portable { user_variables: false },
         Destination::Read => Usage::Read { tables: contents.tables },
         Destination::Last => Usage::Last,

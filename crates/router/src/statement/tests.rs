@@ -31,7 +31,7 @@ fn cases() -> Vec<Case> {
 /// A verdict in the form of the headings of `cases.txt`.
 fn describe(verdict: &Result<Verdict, BadReadOptions>) -> String {
     let Ok(verdict) = verdict else { return "error".to_owned() };
-    match &verdict.place {
+    match &verdict.destination {
         Destination::Read => "read".to_owned(),
         Destination::Last => "last".to_owned(),
         Destination::Source { why: Why::ExecutableComment, trace } => {
@@ -223,8 +223,8 @@ fn a_hint_is_read_wherever_it_stands() {
 fn settings_can_be_replayed() {
     let sql =
         b"SET NAMES utf8mb4 COLLATE utf8mb4_bin , @@session.sql_mode = 'a,b',SESSION autocommit=1;";
-    let place = classify(sql, &Facts::new(Flavor::Mysql)).unwrap().place;
-    let Destination::Settings(settings) = place else { panic!("{place:?}") };
+    let destination = classify(sql, &Facts::new(Flavor::Mysql)).unwrap().destination;
+    let Destination::Settings(settings) = destination else { panic!("{destination:?}") };
     let again: Vec<_> = settings.iter().map(|one| String::from_utf8_lossy(&one.sql)).collect();
     let expected =
         ["NAMES utf8mb4 COLLATE utf8mb4_bin", "@@session.sql_mode = 'a,b'", "SESSION autocommit=1"];

@@ -25,7 +25,7 @@ impl Hidden {
     pub const UNKNOWN: Hidden = Hidden { trace: Trace::None, source_only: true };
 
     fn of(definition: &[u8], facts: &Facts) -> Option<Hidden> {
-        let trace = match classify(definition, facts).map(|verdict| verdict.place) {
+        let trace = match classify(definition, facts).map(|verdict| verdict.destination) {
             Ok(Destination::Read) => return None,
             Ok(Destination::Source { trace, .. }) => trace,
             _ => Trace::None,
@@ -47,7 +47,7 @@ impl Hidden {
     }
 
     /// Where the read runs. The router does not read the definition for what it leaves, so the server is asked.
-    pub fn place(self) -> Destination {
+    pub fn destination(self) -> Destination {
         match self.trace {
             Trace::None => Destination::Source { why: Why::Server, trace: Trace::None },
             _ => Destination::Source { why: Why::Function, trace: Trace::Unknown },

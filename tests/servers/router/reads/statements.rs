@@ -72,7 +72,7 @@ fn reads(flavor: Flavor) -> Result<Vec<String>> {
         } else if !line.is_empty() && (heading == "read" || heading == format!("read {flavor}")) {
             let read = line.replace("\\n", "\n").replace("\\t", "\t");
             let verdict = classify(read.as_bytes(), &Facts::new(own(flavor))).context("a wish")?;
-            ensure!(verdict.place == Destination::Read, "{read:?} is no read");
+            ensure!(verdict.destination == Destination::Read, "{read:?} is no read");
             reads.push(read);
         }
     }

@@ -299,8 +299,8 @@ pub fn id_of(payload: &[u8]) -> Result<u32, plimsoll_mysql::binlog::Error> {
 
 /// Replaces the statement's id in a payload.
 pub fn rename(payload: &mut [u8], id: u32) {
-    if let Some(place) = payload.get_mut(1..5) {
-        place.copy_from_slice(&id.to_le_bytes());
+    if let Some(destination) = payload.get_mut(1..5) {
+        destination.copy_from_slice(&id.to_le_bytes());
     }
 }
 

@@ -38,9 +38,9 @@ impl CommandContext {
     }
 
     /// Adds the classification of its SQL.
-    pub fn judged(self, place: &Destination) -> CommandContext {
-        let effect = Effect::of(place);
-        match place {
+    pub fn with_destination(self, destination: &Destination) -> CommandContext {
+        let effect = Effect::of(destination);
+        match destination {
             Destination::Source { why, trace } => {
                 CommandContext { trace: *trace, may_write: why.may_write(), effect, ..self }
             }
@@ -61,8 +61,8 @@ pub enum Effect {
 }
 
 impl Effect {
-    pub fn of(place: &Destination) -> Effect {
-        match place {
+    pub fn of(destination: &Destination) -> Effect {
+        match destination {
             Destination::Begin { .. } | Destination::End => Effect::Boundary,
             Destination::Source { why: Why::Write, .. } => Effect::Writes,
             Destination::Source { trace, .. } if *trace >= Trace::Unknown => Effect::Writes,
@@ -98,8 +98,13 @@ mod tests {
             ("BEGIN", false, true, false),
             ("SELECT @@version, LAST_INSERT_ID()", false, false, false),
         ] {
-            let place = classify(sql.as_bytes(), &Facts::new(Flavor::Mariadb)).unwrap().place;
-            assert_eq!(Effect::of(&place).may_have_committed(before, after), commits, "{sql}");
+            let destination =
+                classify(sql.as_bytes(), &Facts::new(Flavor::Mariadb)).unwrap().destination;
+            assert_eq!(
+                Effect::of(&destination).may_have_committed(before, after),
+                commits,
+                "{sql}"
+            );
         }
     }
 }

@@ -60,7 +60,7 @@ impl Session {
             return self.judge(sql, from_attributes);
         }
         self.facts.pinned = false;
-        let unpinned = self.judge(sql, from_attributes.clone()).map(|verdict| verdict.place);
+        let unpinned = self.judge(sql, from_attributes.clone()).map(|verdict| verdict.destination);
         if matches!(unpinned, Ok(Destination::Read | Destination::Begin { read_only: true })) {
             Box::pin(self.inspect(|_| true)).await;
         }

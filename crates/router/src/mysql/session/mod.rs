@@ -272,36 +272,37 @@ impl Session {
         }
         // A transaction stays on the source connection, even if it only reads.
         let bound = self.next_at_source || self.facts.transaction != Transaction::None;
-        if bound && verdict.place == Destination::Read {
-            verdict.place = Destination::Source { why: Why::Transaction, trace: Trace::None };
+        if bound && verdict.destination == Destination::Read {
+            verdict.destination = Destination::Source { why: Why::Transaction, trace: Trace::None };
         }
         Ok(verdict)
     }
 
     async fn query(&mut self, command: &mut Command) -> Result<(), Stopped> {
-        let Verdict { place, options } = if command.held {
+        let Verdict { destination, options } = if command.held {
             let sql = command.payload().get(1..).unwrap_or_default();
             let (from_attributes, sql) = self.attributes(sql)?;
             self.judge_free(sql, from_attributes).await?
         } else {
             // The command is too long to parse, so the server has to report any state that it leaves.
-            let place = Destination::Source { why: Why::Unclear, trace: Trace::Unknown };
-            Verdict { place, options: ReadOptions::default() }
+            let destination = Destination::Source { why: Why::Unclear, trace: Trace::Unknown };
+            Verdict { destination, options: ReadOptions::default() }
         };
-        let context = CommandContext::new(Expected::Results).judged(&place);
-        if self.in_read_only_transaction(command, &context, &place, &options).await?.is_some() {
+        let context = CommandContext::new(Expected::Results).with_destination(&destination);
+        if self.in_read_only_transaction(command, &context, &destination, &options).await?.is_some()
+        {
             return Ok(());
         }
-        match place {
+        match destination {
             Destination::Read => drop(self.at_reader(command, &context, &options).await?),
             Destination::Last => drop(self.at_last(command, &context).await?),
             Destination::Source { .. } | Destination::Begin { .. } | Destination::End => {
-                let changes = self.changes_of_query(command, &place)?;
+                let changes = self.changes_of_query(command, &destination)?;
                 self.wait_fresh_at_source(&context, &options).await?;
                 let outcome = self.route_to_source(command, &context).await?;
                 self.record(changes, &outcome).await;
             }
-            Destination::Settings(_) => Box::pin(self.set(command, place)).await?,
+            Destination::Settings(_) => Box::pin(self.set(command, destination)).await?,
             Destination::Use(name) => self.use_database(command, &context, &name).await?,
             Destination::Own(own) => self.answer(command, own).await?,
         }

@@ -35,9 +35,13 @@ impl Session {
         let sql = Bytes::copy_from_slice(command.payload().get(1..).unwrap_or_default());
         let verdict = self.judge(&sql, ReadOptions::default())?;
         let context = CommandContext::new(Expected::Prepared);
-        let done =
-            self.in_read_only_transaction(command, &context, &verdict.place, &verdict.options);
-        let outcome = match (done.await?, verdict.place) {
+        let done = self.in_read_only_transaction(
+            command,
+            &context,
+            &verdict.destination,
+            &verdict.options,
+        );
+        let outcome = match (done.await?, verdict.destination) {
             (Some(outcome), _) => outcome,
             (_, Destination::Read) => self.at_reader(command, &context, &verdict.options).await?,
             (_, Destination::Last) => self.at_last(command, &context).await?,
@@ -86,15 +90,19 @@ impl Session {
             only_at,
             ..CommandContext::new(Expected::Results)
         };
-        let context = context.judged(&verdict.place);
-        let done =
-            self.in_read_only_transaction(command, &context, &verdict.place, &verdict.options);
+        let context = context.with_destination(&verdict.destination);
+        let done = self.in_read_only_transaction(
+            command,
+            &context,
+            &verdict.destination,
+            &verdict.options,
+        );
         if done.await?.is_some() {
             return Ok(());
         }
         // A cursor is read later, and long data is on the source connection.
         let bound = has_cursor || sent_ahead || !command.held;
-        match verdict.place {
+        match verdict.destination {
             Destination::Read if !bound && !local => {
                 self.at_reader(command, &context, &verdict.options).await?;
             }
@@ -102,8 +110,8 @@ impl Session {
                 let outcome = self.at_last(command, &context).await?;
                 self.note_cursor(&context, &outcome);
             }
-            place => {
-                let changes = self.changes_of_execution(command, &context, &place)?;
+            destination => {
+                let changes = self.changes_of_execution(command, &context, &destination)?;
                 self.wait_fresh_at_source(&context, &verdict.options).await?;
                 let outcome = self.route_to_source(command, &context).await?;
                 self.record(changes, &outcome).await;
@@ -127,8 +135,8 @@ impl Session {
             effect: Effect::Writes,
             ..CommandContext::new(Expected::Results)
         };
-        let place = Destination::Source { why: Why::Write, trace };
-        let changes = self.changes_of_execution(command, &context, &place)?;
+        let destination = Destination::Source { why: Why::Write, trace };
+        let changes = self.changes_of_execution(command, &context, &destination)?;
         let outcome = self.route_to_source(command, &context).await?;
         self.record(changes, &outcome).await;
         Ok(())

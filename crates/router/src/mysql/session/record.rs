@@ -19,15 +19,17 @@ use crate::statement::changes::{
 use crate::statement::{Destination, Setting, Transaction};
 
 impl Session {
-    fn needs_reading(&self, sql: &[u8], place: &Destination) -> bool {
-        !self.held.is_empty() || self.next_at_source || may_create_state(sql, place, &self.facts)
+    fn needs_reading(&self, sql: &[u8], destination: &Destination) -> bool {
+        !self.held.is_empty()
+            || self.next_at_source
+            || may_create_state(sql, destination, &self.facts)
     }
 
     /// The effects of a `COM_QUERY`. Must be read before it runs, because it may change how SQL is parsed.
     pub(super) fn changes_of_query(
         &self,
         command: &Command,
-        place: &Destination,
+        destination: &Destination,
     ) -> Result<Option<Changes>, Error> {
         if !command.held {
             return Ok(Some(Changes::of(StoredCode::Unreadable)));
@@ -35,7 +37,7 @@ impl Session {
         let (_, sql) = self.attributes(command.payload().get(1..).unwrap_or_default())?;
         let context =
             Context { facts: &self.facts, database: self.state.database(), parameters: &[] };
-        Ok(self.needs_reading(sql, place).then(|| changes(sql, &context)))
+        Ok(self.needs_reading(sql, destination).then(|| changes(sql, &context)))
     }
 
     /// The same for a prepared statement.
@@ -43,11 +45,11 @@ impl Session {
         &mut self,
         command: &Command,
         context: &CommandContext,
-        place: &Destination,
+        destination: &Destination,
     ) -> Result<Option<Changes>, Error> {
         let id = context.statement.unwrap_or_default();
         let sql = self.statements.get(id, "mysqld_stmt_execute")?.sql.clone();
-        if !self.needs_reading(&sql, place) {
+        if !self.needs_reading(&sql, destination) {
             return Ok(None);
         }
         let (attributes, mut facts) = (self.client.has_attributes(), self.facts.clone());
@@ -68,10 +70,10 @@ impl Session {
     pub(super) async fn set(
         &mut self,
         command: &mut Command,
-        place: Destination,
+        destination: Destination,
     ) -> Result<(), Stopped> {
-        let Destination::Settings(settings) = &place else { return Ok(()) };
-        let changes = self.changes_of_query(command, &place)?.unwrap_or_default();
+        let Destination::Settings(settings) = &destination else { return Ok(()) };
+        let changes = self.changes_of_query(command, &destination)?.unwrap_or_default();
         let constant = |change: &Change| matches!(change, Change::Set(one) if !one.computed);
         let anywhere = changes.list.iter().all(constant) && self.state.has_room_for(settings);
         // The server does not know the router's names in session_track_system_variables.

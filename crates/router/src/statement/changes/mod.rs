@@ -170,8 +170,8 @@ impl Changes {
 }
 
 /// Whether a packet can matter to a session that holds nothing. Spares ordinary statements a second pass.
-pub fn may_create_state(sql: &[u8], place: &Destination, facts: &Facts) -> bool {
-    match place {
+pub fn may_create_state(sql: &[u8], destination: &Destination, facts: &Facts) -> bool {
+    match destination {
         Destination::Settings(_) | Destination::Source { why: Why::Setting, .. } => true,
         Destination::Source { why: Why::Write, trace: Trace::None } => {
             facts.tokens(sql).is("CREATE")
@@ -203,9 +203,9 @@ pub fn changes(sql: &[u8], context: &Context<'_>) -> Changes {
         }
         let (start, known) = (tokens.clone(), reader.changes.list.len());
         let unclear = Destination::Source { why: Why::Unclear, trace: Trace::Unknown };
-        let place = judge(&mut tokens, context.facts).unwrap_or(unclear);
+        let destination = judge(&mut tokens, context.facts).unwrap_or(unclear);
         tokens.skip_statement();
-        reader.statement(start, &place, took_unclear(&tokens));
+        reader.statement(start, &destination, took_unclear(&tokens));
         syntax_changed = reader.changes.list[known..].iter().any(settings::changes_syntax);
     }
     let mut changes = reader.changes;
@@ -250,13 +250,13 @@ impl Reader<'_> {
     }
 
     /// `tokens` is at the statement's start. `unclear`: the lexer gave up within it.
-    fn statement(&mut self, mut tokens: Tokens<'_>, place: &Destination, unclear: bool) {
+    fn statement(&mut self, mut tokens: Tokens<'_>, destination: &Destination, unclear: bool) {
         self.changes.statements += 1;
         skip_statement_prefix(&mut tokens);
         let mut all = tokens.clone();
         let Some(first) = tokens.take() else { return };
         let trace =
-            if let Destination::Source { trace, .. } = place { *trace } else { Trace::None };
+            if let Destination::Source { trace, .. } = destination { *trace } else { Trace::None };
         let shows = first.is_any(&["SHOW", "EXPLAIN", "DESCRIBE", "DESC"]);
         let query = first.is_any(&READS) || first == Token::Symbol(b'(');
         self.changes.ends_with_rows = query || shows;
@@ -286,7 +286,7 @@ impl Reader<'_> {
                 self.push(Change::Runs(StoredCode::Function));
             }
             _ if evaluates => self.release_all_locks(&tokens),
-            _ => self.command(first, &mut tokens, place, trace),
+            _ => self.command(first, &mut tokens, destination, trace),
         }
     }
 
@@ -309,17 +309,20 @@ impl Reader<'_> {
         &mut self,
         first: Token<'_>,
         tokens: &mut Tokens<'_>,
-        place: &Destination,
+        destination: &Destination,
         trace: Trace,
     ) {
         let change = match first {
-            _ if matches!(place, Destination::Begin { .. }) => {
+            _ if matches!(destination, Destination::Begin { .. }) => {
                 Change::Release(Resource::TableLocks)
             }
             _ if first.is("USE") => {
                 self.selects_database = true;
-                self.database =
-                    if let Destination::Use(name) = place { Some(name.clone()) } else { None };
+                self.database = if let Destination::Use(name) = destination {
+                    Some(name.clone())
+                } else {
+                    None
+                };
                 return;
             }
             _ if first.is("LOCK") && tokens.eat("INSTANCE") => Change::Hold(Resource::BackupLock),

@@ -51,8 +51,9 @@ impl Session {
             .map_err(|_| Error::ReadOptions(BadReadOptions::Kill))?;
         let sql = format!("SELECT CAST(CAST(({expression}) AS SIGNED) AS BINARY) LIMIT 1");
         // The servers do not allow stored functions in KILL either.
-        let place = classify(sql.as_bytes(), &self.facts).map_err(Error::ReadOptions)?.place;
-        if matches!(place, Destination::Source { trace, .. } if trace != Trace::None) {
+        let destination =
+            classify(sql.as_bytes(), &self.facts).map_err(Error::ReadOptions)?.destination;
+        if matches!(destination, Destination::Source { trace, .. } if trace != Trace::None) {
             return Err(Error::ReadOptions(BadReadOptions::Kill).into());
         }
         let target = Box::pin(self.connect_source(self.deadline(&ReadOptions::default()))).await?;

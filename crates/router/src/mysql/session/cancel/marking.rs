@@ -135,5 +135,5 @@ fn releases(sql: &[u8], _: &Facts) -> bool {
 }
 
 fn reads_diagnostics(sql: &[u8], facts: &Facts) -> bool {
-    classify(sql, facts).is_ok_and(|verdict| verdict.place == Destination::Last)
+    classify(sql, facts).is_ok_and(|verdict| verdict.destination == Destination::Last)
 }

@@ -60,14 +60,15 @@ impl Session {
         context: &CommandContext,
         options: &ReadOptions,
     ) -> Result<Outcome, Stopped> {
-        let place = hidden.place();
+        let destination = hidden.destination();
         let changes = match context.statement {
-            Some(_) => self.changes_of_execution(command, context, &place)?,
-            None => self.changes_of_query(command, &place)?,
+            Some(_) => self.changes_of_execution(command, context, &destination)?,
+            None => self.changes_of_query(command, &destination)?,
         };
         self.wait_fresh_at_source(&CommandContext { may_write: false, ..*context }, options)
             .await?;
-        let outcome = self.route_to_source(command, &context.judged(&place)).await?;
+        let outcome =
+            self.route_to_source(command, &context.with_destination(&destination)).await?;
         self.record(changes, &outcome).await;
         Ok(outcome)
     }

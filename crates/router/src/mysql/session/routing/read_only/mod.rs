@@ -118,10 +118,10 @@ impl Session {
         &mut self,
         command: &mut Command,
         context: &CommandContext,
-        place: &Destination,
+        destination: &Destination,
         options: &ReadOptions,
     ) -> Result<Option<Outcome>, Stopped> {
-        let may_begin = matches!(place, Destination::Begin { .. })
+        let may_begin = matches!(destination, Destination::Begin { .. })
             || context.trace == Trace::Next
             || !self.facts.autocommit
                 && self.facts.transaction == Transaction::None
