@@ -85,13 +85,13 @@ async fn run_router(
         access.or(http.as_ref().map(|(_, access)| access)).map(HttpAuth::open).transpose()?;
     let process_credentials = ProcessCredentials { identity, http: http_auth.clone() };
     let limit = config.connections;
-    let front = mysql::Front::bind(config, fleet.clone()).await?;
+    let listener = mysql::Listener::bind(config, fleet.clone()).await?;
     let (serving, mut ports) = (stop.child_token(), JoinSet::new());
-    let sessions = front.sessions();
+    let sessions = listener.sessions();
     let checks = Box::pin(fleet.clone().check_reachability(move || sessions.count() >= limit));
     tokio::spawn(serving.clone().run_until_cancelled_owned(checks));
     if let Some(http_auth) = http_auth {
-        let (sessions, exporter) = (front.sessions(), Exporter::install()?);
+        let (sessions, exporter) = (listener.sessions(), Exporter::install()?);
         let watched = Watched {
             fleet: fleet.clone(),
             sessions,
@@ -110,9 +110,9 @@ async fn run_router(
             ports.spawn(port.context("router.query.http")?.serve(serving.clone()));
         }
     }
-    info!(address = %front.address()?, "listening for MySQL clients");
+    info!(address = %listener.address()?, "listening for MySQL clients");
     let following = tokio::spawn(process_credentials.follow(renewals, serving.clone()));
-    let served = postgres.run_until_cancelled(Box::pin(front.serve(stop))).await;
+    let served = postgres.run_until_cancelled(Box::pin(listener.serve(stop))).await;
     serving.cancel();
     while let Some(ended) = ports.join_next().await {
         ended?;

@@ -186,8 +186,9 @@ impl Connection {
             }
             kept.backend.close().await;
         }
-        let manner = LoginOptions::default();
-        let opened = Backend::open(connector, source, user, &manner, ConnectionNumber(0)).await;
+        let login_options = LoginOptions::default();
+        let opened =
+            Backend::open(connector, source, user, &login_options, ConnectionNumber(0)).await;
         if opened.as_ref().is_err_and(Error::is_refused_login) {
             connector.users.forget(user);
         }

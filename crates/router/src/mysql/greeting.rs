@@ -48,10 +48,10 @@ pub async fn learn(
         Some(source) => source,
         None => connector.fleet.reader(Need::Any, &Seen::default(), deadline).await?.target.clone(),
     };
-    let manner = LoginOptions::default();
+    let login_options = LoginOptions::default();
     let mut failed = None;
     for user in connector.users.listed() {
-        match Backend::open(connector, &target, user, &manner, ConnectionNumber(0)).await {
+        match Backend::open(connector, &target, user, &login_options, ConnectionNumber(0)).await {
             Ok((backend, outcome)) => {
                 let mode = outcome.variables.into_iter().find(|(name, _)| name == "sql_mode");
                 let sql_mode = mode.map(|(_, value)| value).unwrap_or_default();
@@ -114,13 +114,13 @@ impl ServerProfile {
     }
 
     /// The facts needed to parse a new session's SQL.
-    pub fn facts(&self, manner: &LoginOptions) -> Facts {
+    pub fn facts(&self, login_options: &LoginOptions) -> Facts {
         let mut facts = Facts::new(if self.is_mariadb() { Flavor::Mariadb } else { Flavor::Mysql });
         facts.note_variable("sql_mode", &self.sql_mode);
         facts.autocommit = self.status.autocommit();
-        let collation = Collation::resolve(CollationId::from(u16::from(manner.collation)));
+        let collation = Collation::resolve(CollationId::from(u16::from(login_options.collation)));
         facts.note_variable("character_set_client", collation.charset());
-        facts.local_database = manner.database.as_deref().is_some_and(is_local);
+        facts.local_database = login_options.database.as_deref().is_some_and(is_local);
         facts
     }
 

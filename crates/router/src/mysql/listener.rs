@@ -36,15 +36,15 @@ const LOGINS: usize = 256;
 const STOP_WITHIN: Duration = Duration::from_secs(2);
 
 /// The bound listeners, and the state that their sessions share.
-pub struct Front {
+pub struct Listener {
     /// At least one.
     listeners: Vec<TcpListener>,
     shared: Arc<Shared>,
 }
 
-impl Front {
+impl Listener {
     /// Binds `router.listen`, and reads the certificates.
-    pub async fn bind(config: RouterConfig, fleet: Fleet) -> anyhow::Result<Front> {
+    pub async fn bind(config: RouterConfig, fleet: Fleet) -> anyhow::Result<Listener> {
         let offers_tls = config.self_signed_tls || config.tls.is_some();
         let tls = offers_tls.then(|| Tls::new(config.tls.as_ref())).transpose()?;
         let mut listeners = Vec::new();
@@ -54,7 +54,7 @@ impl Front {
             })?);
         }
         let shared = Arc::new(Shared::new(config, fleet, tls));
-        Ok(Front { listeners, shared })
+        Ok(Listener { listeners, shared })
     }
 
     pub fn sessions(&self) -> Arc<Sessions> {
@@ -174,11 +174,11 @@ async fn enter(
     shared.sessions.is(id, &authenticated.user.name);
     let sequence = authenticated.sequence.wrapping_add(1);
     let (message, compression) = (authenticated.message.clone(), authenticated.compression);
-    let facts = profile.facts(&authenticated.manner);
+    let facts = profile.facts(&authenticated.login_options);
     let client = Client::new(pipe, slot, from, authenticated, shared.fleet.clone());
     let mut session = Session::new(shared.clone(), client, facts, profile.status);
     let reply = match session.begin(connected.elapsed()).await {
-        Ok(()) => table::logged_in(session.status, &message, &session.client.manner),
+        Ok(()) => table::logged_in(session.status, &message, &session.client.login_options),
         Err(error) => error.packet(),
     };
     let refused = reply.first() != Some(&0);

@@ -32,5 +32,5 @@ mod session;
 mod shared;
 
 pub use error::Error;
-pub(crate) use listener::Front;
+pub(crate) use listener::Listener;
 pub use registry::Sessions;

@@ -38,10 +38,10 @@ pub async fn run(connector: &Connector) {
 
 /// As the first of the router's users whom the server accepts.
 async fn log_in(connector: &Connector, target: &Target) -> Option<Backend> {
-    let manner = LoginOptions::default();
+    let login_options = LoginOptions::default();
     let accepted = connector.users.last_accepted();
     for user in connector.users.listed().iter().chain(&accepted) {
-        let opening = Backend::open(connector, target, user, &manner, ConnectionNumber(0));
+        let opening = Backend::open(connector, target, user, &login_options, ConnectionNumber(0));
         match timeout(ANSWER_WITHIN, opening).await.ok()? {
             Err(error) if error.is_refused_login() => connector.users.forget(user),
             other => return other.ok().map(|(backend, _)| backend),

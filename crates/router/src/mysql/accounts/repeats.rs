@@ -48,11 +48,11 @@ impl Repeats {
         fleet: &Fleet,
         target: &Target,
         login: &ServerConfig,
-        manner: &LoginOptions,
+        login_options: &LoginOptions,
     ) -> Result<Connection, Error> {
         let counts_failures = directory.counts_failures(&login.user);
         if counts_failures == Some(false) {
-            return Connection::connect(login, manner).await;
+            return Connection::connect(login, login_options).await;
         }
         let account = lock(&self.0)
             .entry((target.name.clone(), target.port, login.user.clone()))
@@ -92,7 +92,7 @@ impl Repeats {
                 });
             }
         }
-        let connected = Connection::connect(login, manner).await;
+        let connected = Connection::connect(login, login_options).await;
         let is_refused = matches!(connected, Err(Error::Server { code: ACCESS_DENIED, .. }));
         if is_refused || connected.is_ok() {
             *lock(&account.accepted_at) = (!is_refused).then(Instant::now);

@@ -71,7 +71,7 @@ const REPORT_CHARSET: &str = "SET SESSION character_set_client=@@SESSION.charact
 
 impl Backend {
     /// A connection on which nothing has run yet.
-    fn new(target: &Target, connection: Connection, manner: &LoginOptions) -> Backend {
+    fn new(target: &Target, connection: Connection, login_options: &LoginOptions) -> Backend {
         Backend {
             target: target.clone(),
             pipe: Pipe::new(connection.stream),
@@ -86,7 +86,9 @@ impl Backend {
             gtids_unsure: false,
             markers: Markers::default(),
             initial: None,
-            deprecates_eof: manner.capabilities.contains(CapabilityFlags::CLIENT_DEPRECATE_EOF),
+            deprecates_eof: login_options
+                .capabilities
+                .contains(CapabilityFlags::CLIENT_DEPRECATE_EOF),
         }
     }
 

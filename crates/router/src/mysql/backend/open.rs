@@ -42,7 +42,7 @@ impl Connector {
 pub struct Login<'a> {
     pub target: &'a Target,
     pub user: &'a User,
-    pub manner: &'a LoginOptions,
+    pub login_options: &'a LoginOptions,
     /// Queries have attributes.
     pub attributes: bool,
     /// It is not the client's own attempt, so it must not lock the account.
@@ -69,16 +69,23 @@ impl Backend {
         connector: &Connector,
         target: &Target,
         user: &User,
-        manner: &LoginOptions,
+        login_options: &LoginOptions,
         number: ConnectionNumber,
     ) -> Result<(Backend, Outcome), Error> {
         let tls = &connector.server_tls;
-        let mut manner = manner.clone();
-        manner.capabilities.remove(CapabilityFlags::CLIENT_SSL);
-        manner.capabilities.insert(CapabilityFlags::CLIENT_SESSION_TRACK);
+        let mut login_options = login_options.clone();
+        login_options.capabilities.remove(CapabilityFlags::CLIENT_SSL);
+        login_options.capabilities.insert(CapabilityFlags::CLIENT_SESSION_TRACK);
         let opening = async {
-            let attributes = manner.capabilities.contains(CapabilityFlags::CLIENT_QUERY_ATTRIBUTES);
-            let login = Login { target, user, manner: &manner, attributes, is_repeated: true };
+            let attributes =
+                login_options.capabilities.contains(CapabilityFlags::CLIENT_QUERY_ATTRIBUTES);
+            let login = Login {
+                target,
+                user,
+                login_options: &login_options,
+                attributes,
+                is_repeated: true,
+            };
             let mut backend = match Backend::log_in(connector, login, user.at(target, tls)).await {
                 Err(Refusal::Login(Error::Server { code: 1045, .. }))
                     if user.is_server_account() =>
@@ -115,9 +122,10 @@ impl Backend {
         target: &Target,
         user: &User,
     ) -> Result<Vec<u8>, Error> {
-        let (manner, tls) = (LoginOptions::default(), &connector.server_tls);
+        let (login_options, tls) = (LoginOptions::default(), &connector.server_tls);
         let is_repeated = !user.is_server_account();
-        let login = Login { target, user, manner: &manner, attributes: false, is_repeated };
+        let login =
+            Login { target, user, login_options: &login_options, attributes: false, is_repeated };
         let mut backend = Backend::log_in(connector, login, user.at(target, tls)).await?;
         let account = backend.account(false).await?;
         backend.close().await;
@@ -132,18 +140,20 @@ impl Backend {
     /// Logs in on behalf of a client, who gets in only if the server would accept its own use of TLS.
     pub async fn log_in(
         connector: &Connector,
-        Login { target, user, manner, attributes, is_repeated }: Login<'_>,
+        Login { target, user, login_options, attributes, is_repeated }: Login<'_>,
         mut server: ServerConfig,
     ) -> Result<Backend, Refusal> {
         let Connector { repeats, directory, fleet, .. } = connector;
         loop {
             let connection = match is_repeated {
-                true => Box::pin(repeats.log_in(directory, fleet, target, &server, manner)).await,
-                false => Box::pin(Connection::connect(&server, manner)).await,
+                true => {
+                    Box::pin(repeats.log_in(directory, fleet, target, &server, login_options)).await
+                }
+                false => Box::pin(Connection::connect(&server, login_options)).await,
             };
             let connection = connection.map_err(Refusal::Login)?;
             let gains_tls = connection.is_encrypted && user.lacks_tls();
-            let mut backend = Backend::new(target, connection, manner);
+            let mut backend = Backend::new(target, connection, login_options);
             if !gains_tls {
                 return Ok(backend);
             }

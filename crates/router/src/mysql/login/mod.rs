@@ -48,7 +48,7 @@ impl From<Failure> for Refused {
 #[derive(Debug, Clone)]
 pub struct Authenticated {
     pub user: User,
-    pub manner: LoginOptions,
+    pub login_options: LoginOptions,
     /// The sequence number of the last packet. The OK has the next.
     pub sequence: u8,
     /// The scramble of this connection.
@@ -74,10 +74,10 @@ impl LoginAttempt<'_> {
         status: StatusFlags,
     ) -> Result<Authenticated, Refused> {
         let (server, tls) = (&self.profile.greeting, self.shared.tls.as_ref());
-        let (hello, mut trial) = greet(pipe, Offer { server, id: self.id, status, tls }).await?;
-        let Hello { user, plugin, proof, manner, compression } = hello;
-        let user = self.check(&mut trial, &user, plugin.as_deref(), proof).await?;
-        Ok(Authenticated { compression, ..self.authenticated(user, manner, &trial) })
+        let (hello, mut auth) = greet(pipe, Offer { server, id: self.id, status, tls }).await?;
+        let Hello { user, plugin, proof, manner: login_options, compression } = hello;
+        let user = self.check(&mut auth, &user, plugin.as_deref(), proof).await?;
+        Ok(Authenticated { compression, ..self.authenticated(user, login_options, &auth) })
     }
 
     /// Authenticates a `COM_CHANGE_USER`, given its payload after the command byte. A new proof is always requested,
@@ -91,28 +91,28 @@ impl LoginAttempt<'_> {
     ) -> Result<Authenticated, Refused> {
         let request = read_change(payload).map_err(|error| refuse(0, error))?;
         let plugin = usual_plugin(&self.profile.greeting).to_vec();
-        let mut trial = AuthExchange { pipe, sequence: 0, plugin, nonce };
-        let user = self.check(&mut trial, request.user, request.plugin, None).await?;
-        let manner = LoginOptions {
+        let mut auth = AuthExchange { pipe, sequence: 0, plugin, nonce };
+        let user = self.check(&mut auth, request.user, request.plugin, None).await?;
+        let login_options = LoginOptions {
             collation: request.collation.unwrap_or(before.collation),
             database: (!request.database.is_empty()).then(|| request.database.to_vec()),
             ..before.clone()
         };
-        Ok(self.authenticated(user, manner, &trial))
+        Ok(self.authenticated(user, login_options, &auth))
     }
 
     fn authenticated(
         &self,
         user: User,
-        manner: LoginOptions,
-        trial: &AuthExchange<'_>,
+        login_options: LoginOptions,
+        auth: &AuthExchange<'_>,
     ) -> Authenticated {
-        let message = trial.certificate_proof(self.shared.tls.as_ref(), &user.credential());
+        let message = auth.certificate_proof(self.shared.tls.as_ref(), &user.credential());
         Authenticated {
             user,
-            manner,
-            sequence: trial.sequence,
-            nonce: trial.nonce,
+            login_options,
+            sequence: auth.sequence,
+            nonce: auth.nonce,
             message,
             compression: None,
         }
@@ -121,7 +121,7 @@ impl LoginAttempt<'_> {
     /// `proof` is one that was made for the greeting's plugin.
     async fn check(
         &self,
-        trial: &mut AuthExchange<'_>,
+        auth: &mut AuthExchange<'_>,
         name: &[u8],
         named: Option<&[u8]>,
         proof: Option<Vec<u8>>,
@@ -131,36 +131,36 @@ impl LoginAttempt<'_> {
             && self.shared.config.server_accounts
             && let Ok(name) = std::str::from_utf8(name)
         {
-            return Box::pin(self.check_server_account(trial, name, proof)).await;
+            return Box::pin(self.check_server_account(auth, name, proof)).await;
         }
         let proof = match proof {
             Some(proof) => proof,
             None => {
                 if let Some(known) = named.filter(|named| [SHA2, NATIVE].contains(named)) {
-                    trial.plugin = known.to_vec();
+                    auth.plugin = known.to_vec();
                 }
-                trial.switch().await?
+                auth.switch().await?
             }
         };
         // An unknown name takes the same path as a wrong password.
         let password = user.map(|user| user.password.reveal().as_bytes());
-        if trial.holds(&proof, password).await?
+        if auth.holds(&proof, password).await?
             && let Some(user) = user
         {
-            return self.check_tls(trial, user).await;
+            return self.check_tls(auth, user).await;
         }
-        Err(refuse(trial.sequence, self.denied(&String::from_utf8_lossy(name), !proof.is_empty())))
+        Err(refuse(auth.sequence, self.denied(&String::from_utf8_lossy(name), !proof.is_empty())))
     }
 
     /// For one of `router.users`. Any other failure at the servers is left to the session's first command.
-    async fn check_tls(&self, trial: &AuthExchange<'_>, user: &User) -> Result<User, Refused> {
-        let user = if trial.is_secure() { user.clone() } else { user.without_tls() };
+    async fn check_tls(&self, auth: &AuthExchange<'_>, user: &User) -> Result<User, Refused> {
+        let user = if auth.is_secure() { user.clone() } else { user.without_tls() };
         if user.lacks_tls()
             && self.shared.config.server_tls.is_required()
             && let Err(error) = Box::pin(self.verify(user.clone())).await
             && error.code() == Code::ROUTER_LOGIN
         {
-            return Err(refuse(trial.sequence, error));
+            return Err(refuse(auth.sequence, error));
         }
         Ok(user)
     }

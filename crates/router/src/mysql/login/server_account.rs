@@ -34,7 +34,7 @@ impl LoginAttempt<'_> {
     /// `proof` is one that was made for the greeting's plugin.
     pub(super) async fn check_server_account(
         &self,
-        trial: &mut AuthExchange<'_>,
+        auth: &mut AuthExchange<'_>,
         name: &str,
         proof: Option<Vec<u8>>,
     ) -> Result<User, Refused> {
@@ -52,35 +52,35 @@ impl LoginAttempt<'_> {
             (None, Some(known)) => matches!(known, Credential::Sha1(_)),
             (None, None) => is_mariadb,
         };
-        let proof = trial.proof(is_native, proof).await?;
+        let proof = auth.proof(is_native, proof).await?;
         let credential = match known.clone() {
             _ if proof.is_empty() || proof == [0] => Some(Credential::Password(Secret::new(""))),
             Some(Credential::Password(known))
-                if trial.holds_sha2(&proof, known.reveal().as_bytes()) =>
+                if auth.holds_sha2(&proof, known.reveal().as_bytes()) =>
             {
                 Some(Credential::Password(known))
             }
             Some(Credential::Sha1(known))
-                if is_native && recover(&proof, &trial.nonce, &sha1(&known.0)).is_some() =>
+                if is_native && recover(&proof, &auth.nonce, &sha1(&known.0)).is_some() =>
             {
                 Some(Credential::Sha1(known))
             }
             _ if is_native => {
                 let accounts =
-                    self.accounts(name, began).await.ok_or(refuse(trial.sequence, NO_AGENT))?;
-                trial.after_native(&proof, &accounts, &self.shared.rsa_key).await?
+                    self.accounts(name, began).await.ok_or(refuse(auth.sequence, NO_AGENT))?;
+                auth.after_native(&proof, &accounts, &self.shared.rsa_key).await?
             }
-            _ => trial.password(&self.shared.rsa_key).await?,
+            _ => auth.password(&self.shared.rsa_key).await?,
         };
         let Some(credential) = credential else {
-            return Err(refuse(trial.sequence, self.denied(name, true)));
+            return Err(refuse(auth.sequence, self.denied(name, true)));
         };
         let client =
-            Client { address: self.from, is_secure: trial.is_secure(), credential: &credential };
+            Client { address: self.from, is_secure: auth.is_secure(), credential: &credential };
         let is_known = known.as_ref() == Some(&credential);
         self.judge(name, &client, is_known, began)
             .await
-            .map_err(|error| refuse(trial.sequence, error))
+            .map_err(|error| refuse(auth.sequence, error))
     }
 
     async fn accounts(&self, name: &str, since: Instant) -> Option<Arc<Accounts>> {

@@ -28,7 +28,7 @@ pub struct Client {
     pub from: IpAddr,
     pub user: User,
     /// The options for its server connections.
-    pub manner: LoginOptions,
+    pub login_options: LoginOptions,
     /// The scramble of its login.
     pub nonce: [u8; NONCE],
     pub wants: Wants,
@@ -54,7 +54,7 @@ impl Client {
         authenticated: Authenticated,
         fleet: Fleet,
     ) -> Client {
-        let Authenticated { user, manner, nonce, .. } = authenticated;
+        let Authenticated { user, login_options, nonce, .. } = authenticated;
         let (id, wants) = (slot.id, Wants::default());
         let (activity, ids) = (slot.activity.clone(), SessionIds::new(id));
         let mut client = Client {
@@ -62,7 +62,7 @@ impl Client {
             id,
             from,
             user,
-            manner,
+            login_options,
             nonce,
             wants,
             hidden: Vec::new(),
@@ -78,25 +78,26 @@ impl Client {
 
     /// Another user, on the same connection.
     pub fn change(&mut self, authenticated: Authenticated) {
-        (self.user, self.manner) = (authenticated.user, authenticated.manner);
+        (self.user, self.login_options) = (authenticated.user, authenticated.login_options);
         self.reset_wants();
     }
 
     /// Restores the defaults: the client gets only what servers report unasked.
     pub(crate) fn reset_wants(&mut self) {
-        let changes = self.manner.capabilities.contains(CapabilityFlags::CLIENT_SESSION_TRACK);
+        let changes =
+            self.login_options.capabilities.contains(CapabilityFlags::CLIENT_SESSION_TRACK);
         self.wants = Wants { changes, charset: true, database: true, ..Wants::default() };
         self.hidden = EXTRA.into();
     }
 
     /// An OK takes the place of EOFs.
     pub fn deprecates_eof(&self) -> bool {
-        self.manner.capabilities.contains(CapabilityFlags::CLIENT_DEPRECATE_EOF)
+        self.login_options.capabilities.contains(CapabilityFlags::CLIENT_DEPRECATE_EOF)
     }
 
     /// Query attributes precede its SQL.
     pub fn has_attributes(&self) -> bool {
-        self.manner.capabilities.contains(CapabilityFlags::CLIENT_QUERY_ATTRIBUTES)
+        self.login_options.capabilities.contains(CapabilityFlags::CLIENT_QUERY_ATTRIBUTES)
     }
 
     /// The token of the commit that has just returned at `target`, if the client tracks it.

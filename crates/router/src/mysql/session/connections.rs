@@ -129,11 +129,12 @@ impl Session {
         if !self.is_alive(target) {
             self.forget(target);
             self.opened += 1;
-            let mut manner = self.client.manner.clone();
-            manner.database = self.state.login_database().map(<[u8]>::to_vec);
+            let mut login_options = self.client.login_options.clone();
+            login_options.database = self.state.login_database().map(<[u8]>::to_vec);
             let (user, shared) = (&self.client.user, &self.shared);
             let number = ConnectionNumber(self.opened);
-            let login = Box::pin(Backend::open(&shared.connector, target, user, &manner, number));
+            let login =
+                Box::pin(Backend::open(&shared.connector, target, user, &login_options, number));
             let fleet = &self.shared.fleet;
             let mut opened = if fleet.source().is_ok_and(|source| source != *target) {
                 let late = protocol::Error::Closed { during: "logging in" };
@@ -146,9 +147,15 @@ impl Session {
                 && self.state.database_existed()
                 && opened.as_ref().is_err_and(is_unknown_database);
             if dropped {
-                manner.database = None;
-                opened =
-                    Box::pin(Backend::open(&shared.connector, target, user, &manner, number)).await;
+                login_options.database = None;
+                opened = Box::pin(Backend::open(
+                    &shared.connector,
+                    target,
+                    user,
+                    &login_options,
+                    number,
+                ))
+                .await;
             }
             let (mut backend, mut outcome) = opened?;
             backend.lacks_database = dropped;

@@ -37,7 +37,7 @@ impl Session {
                 &[]
             }));
         }
-        if self.client.manner.capabilities.contains(CapabilityFlags::CLIENT_INTERACTIVE)
+        if self.client.login_options.capabilities.contains(CapabilityFlags::CLIENT_INTERACTIVE)
             && wanted.get("wait_timeout") == defaults.global.get("wait_timeout")
             && let Some(seconds) = defaults.global.get("interactive_timeout")
         {
@@ -59,7 +59,7 @@ impl Session {
         else {
             return Ok(());
         };
-        if self.client.manner.capabilities.contains(CapabilityFlags::CLIENT_IGNORE_SPACE)
+        if self.client.login_options.capabilities.contains(CapabilityFlags::CLIENT_IGNORE_SPACE)
             && found.get("sql_mode").is_some_and(|mode| mode.contains(IGNORE_SPACE))
         {
             add_ignore_space(&mut found);

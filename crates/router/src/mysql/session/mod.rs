@@ -100,7 +100,7 @@ pub struct Session {
 impl Session {
     /// For an authenticated client.
     pub fn new(shared: Arc<Shared>, client: Client, facts: Facts, status: Status) -> Session {
-        let state = State::new(client.manner.database.clone());
+        let state = State::new(client.login_options.database.clone());
         let reads = Reads::new(shared.default_level(&client.user.name));
         Session {
             shared,
@@ -163,7 +163,7 @@ impl Session {
                 return Box::pin(self.hand_over(command)).await;
             }
             self.client.activity.begin();
-            let done = Box::pin(self.carry_out(&mut command)).await;
+            let done = Box::pin(self.dispatch(&mut command)).await;
             self.release_permit();
             if std::mem::take(&mut self.client.guard.changes_server) {
                 self.shared.catalogs.invalidate();
@@ -200,7 +200,7 @@ impl Session {
         self.client.pipe.flush().await
     }
 
-    async fn carry_out(&mut self, command: &mut Command) -> Result<(), Stopped> {
+    async fn dispatch(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let number =
             *command.payload().first().ok_or(Error::Malformed { what: "empty command" })?;
         if let Err(error) = self.check_source(number).await {
@@ -364,7 +364,7 @@ impl Session {
         context: &CommandContext,
         name: &[u8],
     ) -> Result<(), Stopped> {
-        let outcome = self.anywhere(command, context).await?;
+        let outcome = self.at_any_server(command, context).await?;
         // Usually session tracking has already reported it.
         if outcome.failed.is_none() && self.state.database() != Some(name) {
             self.set_database(name);
@@ -381,7 +381,8 @@ impl Session {
     async fn set_option(&mut self, command: &mut Command) -> Result<(), Stopped> {
         let option = command.payload().get(1..3).and_then(|option| option.try_into().ok());
         let option: [u8; 2] = option.ok_or(Error::Malformed { what: "COM_SET_OPTION" })?;
-        if self.anywhere(command, &CommandContext::new(Expected::One)).await?.failed.is_none() {
+        if self.at_any_server(command, &CommandContext::new(Expected::One)).await?.failed.is_none()
+        {
             self.state.set_option(option);
             if let Some(backend) = self.last_backend() {
                 backend.counts.sets += 1;

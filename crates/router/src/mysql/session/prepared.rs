@@ -320,7 +320,7 @@ async fn prepare_again(
     (state, client): (&State, &Client),
 ) -> Result<u32, Failure> {
     let keeps_login = !state.was_reset() || server.greeting.is_mariadb();
-    let collation = keeps_login.then_some(client.manner.collation);
+    let collation = keeps_login.then_some(client.login_options.collation);
     let mut now = state.parse_context();
     now.database.take_if(|_| server.lacks_database);
     let switch = statement.context.switch(&now, collation, client.has_attributes());

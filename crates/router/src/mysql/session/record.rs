@@ -75,7 +75,7 @@ impl Session {
         let Destination::Settings(settings) = &destination else { return Ok(()) };
         let changes = self.changes_of_query(command, &destination)?.unwrap_or_default();
         let constant = |change: &Change| matches!(change, Change::Set(one) if !one.computed);
-        let anywhere = changes.list.iter().all(constant) && self.state.has_room_for(settings);
+        let at_any_server = changes.list.iter().all(constant) && self.state.has_room_for(settings);
         // The server does not know the router's names in session_track_system_variables.
         let (mut settings, mut wants) = (settings.clone(), self.client.wants);
         let mariadb = self.facts.flavor == Flavor::Mariadb;
@@ -86,8 +86,8 @@ impl Session {
         });
         let (command, context) =
             (own.as_mut().unwrap_or(command), CommandContext::new(Expected::Results));
-        let outcome = match anywhere {
-            true => self.anywhere(command, &context).await?,
+        let outcome = match at_any_server {
+            true => self.at_any_server(command, &context).await?,
             false => self.route_to_source(command, &context).await?,
         };
         self.record(Some(changes), &outcome).await;

@@ -76,8 +76,8 @@ impl Session {
                 return self.run_at_source(&sql).await;
             }
         };
-        let manner = &self.client.manner;
-        let packets = table::table(columns(&request), &rows, protocol, self.status, manner);
+        let login_options = &self.client.login_options;
+        let packets = table::table(columns(&request), &rows, protocol, self.status, login_options);
         self.send_packets(command, &packets);
         Ok(())
     }
@@ -238,7 +238,7 @@ impl Session {
             from: self.client.from,
         };
         let payload = command.payload().get(1..).unwrap_or_default().to_vec();
-        let (before, nonce) = (self.client.manner.clone(), self.client.nonce);
+        let (before, nonce) = (self.client.login_options.clone(), self.client.nonce);
         let mut authenticated =
             match attempt.change(&mut self.client.pipe, &payload, &before, nonce).await {
                 Ok(authenticated) => authenticated,
@@ -250,18 +250,18 @@ impl Session {
         let sequence = authenticated.sequence.wrapping_add(1);
         let message = authenticated.message.clone();
         self.backends.clear();
-        self.state.change_user(authenticated.manner.database.clone());
+        self.state.change_user(authenticated.login_options.database.clone());
         if profile.is_mariadb() {
             // MariaDB adds IGNORE_SPACE to sql_mode only at the first login.
-            authenticated.manner.capabilities.remove(CapabilityFlags::CLIENT_IGNORE_SPACE);
+            authenticated.login_options.capabilities.remove(CapabilityFlags::CLIENT_IGNORE_SPACE);
         }
         self.client.change(authenticated);
         shared.sessions.is(self.client.id, &self.client.user.name);
         self.reset_session_state(profile.status);
         self.reads.limit_given(&shared.fleet).await;
-        self.facts = profile.facts(&self.client.manner);
+        self.facts = profile.facts(&self.client.login_options);
         self.take_defaults(Duration::ZERO).await;
-        let packet = table::logged_in(self.status, &message, &self.client.manner);
+        let packet = table::logged_in(self.status, &message, &self.client.login_options);
         self.client.pipe.put_packet(sequence, &packet);
         Ok(())
     }

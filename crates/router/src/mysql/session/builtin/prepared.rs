@@ -60,7 +60,8 @@ impl Session {
             self.statements.forget_latest();
         }
         let columns = super::columns(request);
-        let packets = table::prepared(id, parameters, columns, self.status, &self.client.manner);
+        let packets =
+            table::prepared(id, parameters, columns, self.status, &self.client.login_options);
         self.send_packets(command, &packets);
         Ok(())
     }

@@ -36,9 +36,9 @@ impl Control {
         target: &Target,
         user: &User,
     ) -> Result<Control, Error> {
-        let manner = LoginOptions::default();
+        let login_options = LoginOptions::default();
         let opening =
-            Box::pin(Backend::open(connector, target, user, &manner, ConnectionNumber(0)));
+            Box::pin(Backend::open(connector, target, user, &login_options, ConnectionNumber(0)));
         Ok(Control(timeout(ANSWER_WITHIN, opening).await.map_err(|_| LATE)??.0))
     }
 

@@ -152,11 +152,12 @@ impl Session {
         let mode = plimsoll_node::server_tls::mode_at(&login.tls, &login.host).await;
         let is_encrypted = self.client.pipe.is_secure() || mode != TlsMode::Disabled;
         login.pinned_certificate = is_encrypted.then_some(server.certificate);
-        let mut manner = self.client.manner.clone();
-        manner.capabilities.remove(CapabilityFlags::CLIENT_SSL);
+        let mut login_options = self.client.login_options.clone();
+        login_options.capabilities.remove(CapabilityFlags::CLIENT_SSL);
         let (target, user) = (&server.target, &self.client.user);
         let attributes = self.client.has_attributes();
-        let on_behalf = Login { target, user, manner: &manner, attributes, is_repeated: true };
+        let on_behalf =
+            Login { target, user, login_options: &login_options, attributes, is_repeated: true };
         let mut port = Backend::log_in(&self.shared.connector, on_behalf, login).await?;
         port.run(&self.state.since(0, attributes)).await?;
         Ok(port)

@@ -68,7 +68,7 @@ impl Session {
             match self.send_command(&target, command, context).await {
                 Ok(outcome) => {
                     self.reads.saw(reading.seen(), shows_all);
-                    self.absorb(&target, context, &outcome);
+                    self.note_outcome(&target, context, &outcome);
                     return Ok(outcome);
                 }
                 Err(Failure::Client) => return Err(Stopped::Gone),
@@ -110,7 +110,7 @@ impl Session {
         };
         match self.send_command(&target, command, context).await {
             Ok(outcome) => {
-                self.absorb(&target, context, &outcome);
+                self.note_outcome(&target, context, &outcome);
                 Ok(outcome)
             }
             Err(Failure::Client) => Err(Stopped::Gone),
@@ -129,7 +129,7 @@ impl Session {
     }
 
     /// Runs a setting on any suitable connection. It is replayed on the others when they are used.
-    pub async fn anywhere(
+    pub async fn at_any_server(
         &mut self,
         command: &mut Command,
         context: &CommandContext,

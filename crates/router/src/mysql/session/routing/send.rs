@@ -85,7 +85,7 @@ impl Session {
     }
 
     /// Notes what an answer says about the session.
-    pub fn absorb(&mut self, target: &Target, context: &CommandContext, outcome: &Outcome) {
+    pub fn note_outcome(&mut self, target: &Target, context: &CommandContext, outcome: &Outcome) {
         self.last = Some(target.clone());
         if let Some(status) = outcome.status {
             self.status = status.lasting();

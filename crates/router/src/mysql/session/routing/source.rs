@@ -143,7 +143,7 @@ impl Session {
         }
         self.reads.saw_at_source(self.shared.fleet.saw(target));
         self.client.guard.bypassed |= self.client.guard.is_bypassed(&outcome.variables);
-        self.absorb(target, context, &outcome);
+        self.note_outcome(target, context, &outcome);
         outcome
     }
 }

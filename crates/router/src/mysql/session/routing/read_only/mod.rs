@@ -339,7 +339,7 @@ impl Session {
             self.held.leave_variables(replica.name.to_string());
         }
         self.note_cursor(context, &outcome);
-        self.absorb(&replica, context, &outcome);
+        self.note_outcome(&replica, context, &outcome);
         Ok(Ok(outcome))
     }
 
