@@ -20,7 +20,7 @@ use wal::Timestamp;
 
 use super::Shared;
 use super::gate::Gate;
-use super::server::Ask;
+use super::server::AgentRequest;
 use super::topology::FRESH_FOR;
 
 /// A handshake that takes longer is retried.
@@ -38,7 +38,7 @@ pub(super) struct Link {
     pub address: String,
     pub identity: Identity,
     pub shared: Arc<Shared>,
-    pub asks: mpsc::Receiver<Ask>,
+    pub requests: mpsc::Receiver<AgentRequest>,
 }
 
 enum Waiting {
@@ -91,7 +91,7 @@ impl Link {
             let Some(Err(why)) = ended else { return };
             tracing::debug!(member = %self.name, address = self.address, why = why.to_string(), "no connection to an agent");
             // Fail the queued requests, so that no caller waits on a lost connection.
-            while self.asks.try_recv().is_ok() {}
+            while self.requests.try_recv().is_ok() {}
             if stop.run_until_cancelled(pause.wait()).await.is_none() {
                 return;
             }
@@ -134,7 +134,7 @@ impl Link {
                     pause.reset();
                     self.on_message(message, &mut waiting, &mut writes)?;
                 }
-                Some(ask) = self.asks.recv() => {
+                Some(ask) = self.requests.recv() => {
                     number += 1;
                     send(&mut to, ask, number, &mut waiting).await?;
                 }
@@ -201,7 +201,7 @@ impl Link {
 
 async fn send(
     to: &mut wire::Sender,
-    ask: Ask,
+    ask: AgentRequest,
     number: u64,
     waiting: &mut BTreeMap<u64, Waiting>,
 ) -> Result<(), wire::Error> {
@@ -212,26 +212,28 @@ async fn send(
     });
     let plain = number.to_le_bytes();
     match ask {
-        Ask::ServerFreshness(asker) => {
+        AgentRequest::ServerFreshness(asker) => {
             waiting.insert(number, Waiting::ServerFreshness(asker));
             to.send(kind::ASK, &[&plain]).await
         }
-        Ask::Close(asker) => {
+        AgentRequest::Close(asker) => {
             waiting.insert(number, Waiting::Timestamp(asker));
             to.send(kind::CLOSE, &[&plain]).await
         }
-        Ask::Poll(asker) => {
+        AgentRequest::Poll(asker) => {
             waiting.insert(number, Waiting::Vote(asker));
             to.send(kind::POLL, &[&plain]).await
         }
-        Ask::Find(gtid, asker) => {
+        AgentRequest::Find(gtid, asker) => {
             waiting.insert(number, Waiting::Timestamp(asker));
             to.send(kind::FIND, &[&encode_find(number, &gtid)]).await
         }
-        Ask::Confirm(asker) => {
+        AgentRequest::Confirm(asker) => {
             waiting.insert(number, Waiting::Timestamp(asker));
             to.send(kind::CONFIRM, &[&plain]).await
         }
-        Ask::Show(timestamp) => to.send(kind::SHOW, &[&timestamp.bits().to_le_bytes()]).await,
+        AgentRequest::Show(timestamp) => {
+            to.send(kind::SHOW, &[&timestamp.bits().to_le_bytes()]).await
+        }
     }
 }

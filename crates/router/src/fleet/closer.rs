@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use wal::Timestamp;
 
-use super::server::Ask;
+use super::server::AgentRequest;
 use super::server::Server;
 use super::topology::Known;
 use super::{Shared, Wanted};
@@ -88,14 +88,14 @@ async fn close(shared: Arc<Shared>) {
 
 async fn ask(source: &Server) -> Option<Timestamp> {
     let (answer, answered) = oneshot::channel();
-    source.asks.try_send(Ask::Close(answer)).ok()?;
+    source.requests.try_send(AgentRequest::Close(answer)).ok()?;
     answered.await.ok().flatten()
 }
 
 async fn poll(shared: &Shared, source: &Server) -> Option<Timestamp> {
     let ask = |server: &Server| {
         let (answer, answered) = oneshot::channel();
-        server.asks.try_send(Ask::Poll(answer)).ok().map(|()| answered)
+        server.requests.try_send(AgentRequest::Poll(answer)).ok().map(|()| answered)
     };
     let index = ask(source)?;
     let mut others: FuturesUnordered<_> = {
@@ -154,11 +154,11 @@ mod tests {
     }
 
     /// With agents that are not polled, as older ones are not.
-    fn fleet() -> (Fleet, mpsc::Receiver<Ask>) {
+    fn fleet() -> (Fleet, mpsc::Receiver<AgentRequest>) {
         let ((fleet, mut all), (to, others)) = (polled_fleet(), mpsc::channel(9));
         tokio::spawn(async move {
             while let Some(ask) = all.recv().await {
-                if !matches!(ask, Ask::Poll(_)) {
+                if !matches!(ask, AgentRequest::Poll(_)) {
                     drop(to.send(ask).await);
                 }
             }
@@ -167,13 +167,13 @@ mod tests {
     }
 
     /// A source and a replica that are up to date. The receiver plays their agents.
-    fn polled_fleet() -> (Fleet, mpsc::Receiver<Ask>) {
-        let (now, (asks, asked)) = (Instant::now(), mpsc::channel(9));
+    fn polled_fleet() -> (Fleet, mpsc::Receiver<AgentRequest>) {
+        let (now, (requests, asked)) = (Instant::now(), mpsc::channel(9));
         let mut topology = Topology::new(String::new(), now);
         topology.cluster = Some(ClusterId::from_bytes([1; 16]));
         for name in ["s1", "s2"] {
             let name = MemberName::new(name.to_owned()).unwrap();
-            topology.add(Arc::new(Server::new(name.clone(), asks.clone())), String::new(), now);
+            topology.add(Arc::new(Server::new(name.clone(), requests.clone())), String::new(), now);
             topology.set_address(&name, &message::Server { host: String::new(), port: 1 });
             topology.note_report(&name, freshness(name.as_str() == "s1", 1), now);
         }
@@ -213,7 +213,7 @@ mod tests {
         for promised in [1, 2] {
             let (fleet, mut asked) = polled_fleet();
             let read = tokio::spawn(strong_read(fleet));
-            let (Some(Ask::Poll(source)), Some(Ask::Poll(replica))) =
+            let (Some(AgentRequest::Poll(source)), Some(AgentRequest::Poll(replica))) =
                 (asked.recv().await, asked.recv().await)
             else {
                 panic!("both are asked before either answers")
@@ -234,7 +234,9 @@ mod tests {
             replica.send(vote(1, promised, None)).unwrap();
             source.send(vote(0, 1, Some(index))).unwrap();
             if promised == 2 {
-                let Some(Ask::Close(question)) = asked.recv().await else { panic!("no question") };
+                let Some(AgentRequest::Close(question)) = asked.recv().await else {
+                    panic!("no question")
+                };
                 question.send(Timestamp::new(7, 0)).unwrap();
             }
             read.await.unwrap();
@@ -245,7 +247,7 @@ mod tests {
     async fn a_slow_quorum_is_waited_for() {
         let (fleet, mut asked) = fleet();
         let read = tokio::spawn(strong_read(fleet));
-        let Some(Ask::Close(question)) = asked.recv().await else { panic!("no question") };
+        let Some(AgentRequest::Close(question)) = asked.recv().await else { panic!("no question") };
         sleep(Duration::from_secs(1)).await;
         question.send(Timestamp::new(7, 0)).unwrap();
         read.await.unwrap();
@@ -259,7 +261,9 @@ mod tests {
         let successor = MemberName::new("s2".to_owned()).unwrap();
         fleet.shared.state().topology.note_report(&successor, freshness(true, 2), Instant::now());
         let again = timeout(Duration::from_millis(100), asked.recv()).await;
-        let Ok(Some(Ask::Close(question))) = again else { panic!("the successor is not asked") };
+        let Ok(Some(AgentRequest::Close(question))) = again else {
+            panic!("the successor is not asked")
+        };
         question.send(Timestamp::new(7, 0)).unwrap();
         read.await.unwrap();
     }
@@ -275,7 +279,7 @@ mod tests {
             (0..100).map(|_| tokio::spawn(read(fleet.clone()))).collect()
         };
         let early = reads();
-        let Some(Ask::Close(first)) = asked.recv().await else { panic!("no question") };
+        let Some(AgentRequest::Close(first)) = asked.recv().await else { panic!("no question") };
         let late = reads();
         sleep(Duration::from_millis(20)).await;
         assert!(asked.try_recv().is_err(), "one question at a time");
@@ -283,7 +287,9 @@ mod tests {
         for read in early {
             read.await.unwrap().unwrap();
         }
-        let Some(Ask::Close(second)) = asked.recv().await else { panic!("no second question") };
+        let Some(AgentRequest::Close(second)) = asked.recv().await else {
+            panic!("no second question")
+        };
         assert!(late.iter().all(|read| !read.is_finished()), "an answer from before them");
         second.send(Timestamp::new(8, 0)).unwrap();
         for read in late {

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use wal::{Gtid, Timestamp};
 
 use super::names::named;
-use super::server::Ask;
+use super::server::AgentRequest;
 use super::{Fleet, NAMED_WITHIN, State, Target};
 
 /// Covers a restart of the agent. After this the client is told that the outcome is unknown.
@@ -180,13 +180,13 @@ impl Fleet {
         *replaced |= shipper.name != source.name;
         if !*replaced && !matches!(commit, Commit::Own(_)) {
             let (answer, answered) = oneshot::channel();
-            self.ask(&shipper.name, Ask::Confirm(answer));
+            self.ask(&shipper.name, AgentRequest::Confirm(answer));
             return answered.await.ok()?;
         }
         let mut newest = None;
         for gtid in commit.gtids()? {
             let (answer, answered) = oneshot::channel();
-            self.ask(&shipper.name, Ask::Find(gtid.clone(), answer));
+            self.ask(&shipper.name, AgentRequest::Find(gtid.clone(), answer));
             newest = newest.max(Some(answered.await.ok()??));
         }
         newest

@@ -148,13 +148,13 @@ impl Following {
                 continue;
             }
             let (name, address) = (member.member.clone(), member.listen.clone());
-            let (to_link, asks) = mpsc::channel(ASKS);
+            let (to_link, requests) = mpsc::channel(ASKS);
             let server = Arc::new(Server::new(name.clone(), to_link));
             self.shared.change(|state, now| state.topology.add(server, address.clone(), now));
             let term = stop.child_token();
             self.links.insert(name.clone(), (address.clone(), term.clone().drop_guard()));
             let (identity, shared) = (self.identity.clone(), self.shared.clone());
-            tokio::spawn(Link { name, address, identity, shared, asks }.run(term));
+            tokio::spawn(Link { name, address, identity, shared, requests }.run(term));
         }
     }
 }

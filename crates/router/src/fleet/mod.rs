@@ -107,7 +107,7 @@ use plimsoll_node::token::Token;
 use plimsoll_node::wire::Identity;
 use plimsoll_replication::report::{RouterPorts, saved_coordinators};
 use search::{FreshnessRequest, Search, Step};
-use server::{Ask, NO_LIFE, PastRead, Server};
+use server::{AgentRequest, NO_LIFE, PastRead, Server};
 use topology::Topology;
 
 /// A live agent answers a freshness request within this time.
@@ -409,7 +409,7 @@ impl Fleet {
                 Some(FreshnessRequest::Close(from)) => self.shared.want_closed(from),
                 Some(FreshnessRequest::Show(server, timestamp)) => {
                     // A full queue means that the link has lost its agent, whose next report changes the topology.
-                    let _ = server.asks.try_send(Ask::Show(timestamp));
+                    let _ = server.requests.try_send(AgentRequest::Show(timestamp));
                 }
                 None => {}
             }
@@ -427,7 +427,7 @@ impl Fleet {
         deadline: Instant,
     ) -> Option<ServerFreshness> {
         let (answer, answered) = oneshot::channel();
-        server.asks.try_send(Ask::ServerFreshness(answer)).ok()?;
+        server.requests.try_send(AgentRequest::ServerFreshness(answer)).ok()?;
         let deadline = deadline.min(Instant::now() + FRESHNESS_WITHIN);
         timeout_at(deadline, answered).await.ok()?.ok()
     }
@@ -545,7 +545,7 @@ impl Fleet {
             }
             if now >= ask_at {
                 let (answer, answered) = oneshot::channel();
-                self.ask(&source.name, Ask::Find(name.clone(), answer));
+                self.ask(&source.name, AgentRequest::Find(name.clone(), answer));
                 if let Ok(Ok(Some(timestamp))) = timeout_at(deadline, answered).await {
                     return Ok(timestamp);
                 }
@@ -558,12 +558,12 @@ impl Fleet {
         }
     }
 
-    fn ask(&self, name: &MemberName, ask: Ask) {
+    fn ask(&self, name: &MemberName, ask: AgentRequest) {
         let server =
             self.shared.state().topology.servers.get(name).map(|known| known.server.clone());
         if let Some(server) = server {
             // If the queue is full the request is dropped, and the caller sees a closed channel.
-            let _ = server.asks.try_send(ask);
+            let _ = server.requests.try_send(ask);
         }
     }
 

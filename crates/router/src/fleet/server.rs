@@ -18,7 +18,7 @@ const SPARE_CONNECTIONS: usize = 16;
 
 /// A request to an agent. The reply sender is dropped if no reply comes.
 #[derive(Debug)]
-pub(super) enum Ask {
+pub(super) enum AgentRequest {
     /// Asks for the server's current freshness.
     ServerFreshness(oneshot::Sender<ServerFreshness>),
     /// Closes a timestamp. `None` if this agent is not the shipper.
@@ -38,7 +38,7 @@ pub(super) enum Ask {
 pub(super) struct Server {
     pub name: MemberName,
     /// To the link with its agent.
-    pub asks: mpsc::Sender<Ask>,
+    pub requests: mpsc::Sender<AgentRequest>,
     /// The last commit there was not confirmed by the quorum.
     pub has_unconfirmed: AtomicBool,
     /// Slots for the connections of idle sessions.
@@ -51,10 +51,10 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub fn new(name: MemberName, asks: mpsc::Sender<Ask>) -> Server {
+    pub fn new(name: MemberName, requests: mpsc::Sender<AgentRequest>) -> Server {
         Server {
             name,
-            asks,
+            requests,
             has_unconfirmed: AtomicBool::new(false),
             spare: Arc::new(Semaphore::new(SPARE_CONNECTIONS)),
             gate: Gate::default(),

@@ -60,7 +60,7 @@ struct Record {
 }
 
 enum ToAgent {
-    Ask(usize),
+    AgentRequest(usize),
     Close(Instant),
     Show(Timestamp),
 }
@@ -308,8 +308,8 @@ impl Sim {
         member.given = if take > 0 { visible.max(member.given) } else { member.given };
         member.shown = if show > 1 { member.given } else { member.shown };
         // The source's agent queries its server only on request.
-        let asks = !believed || member.known < member.wanted;
-        if know > 1 && asks {
+        let requests = !believed || member.known < member.wanted;
+        if know > 1 && requests {
             member.known = member.shown;
         }
         if believed && self.bug == Bug::SourceBelieved {
@@ -345,7 +345,7 @@ impl Sim {
             && let Some(asked) = self.members[at].to_agent.pop_front()
         {
             let answer = match asked {
-                ToAgent::Ask(session) => {
+                ToAgent::AgentRequest(session) => {
                     Some(ToRouter::ServerFreshness(self.freshness(at), Some(session)))
                 }
                 ToAgent::Close(asked) => {

@@ -43,10 +43,10 @@ pub enum Body {
 }
 
 /// A token that is only asked for if it is needed.
-pub type Asked = Pin<Box<dyn Future<Output = Option<Token>> + Send>>;
+pub type LazyToken = Pin<Box<dyn Future<Output = Option<Token>> + Send>>;
 
 /// Writes a response's JSON.
-pub struct Page {
+pub struct AnswerWriter {
     text: Vec<u8>,
     /// The text that would close all but the outermost bracket now.
     closing: &'static str,
@@ -58,29 +58,29 @@ enum To {
     /// Buffered in memory, up to `max` bytes.
     Memory { max: usize },
     /// To a request handler that has received nothing yet.
-    Request { reply: oneshot::Sender<Result<Begun, Error>>, token: Option<Asked> },
+    Request { reply: oneshot::Sender<Result<Begun, Error>>, token: Option<LazyToken> },
     /// To the response's stream.
     Stream(DuplexStream),
 }
 
-impl Page {
-    fn to(to: To) -> Page {
-        Page { text: Vec::new(), closing: "", server: String::new(), to }
+impl AnswerWriter {
+    fn to(to: To) -> AnswerWriter {
+        AnswerWriter { text: Vec::new(), closing: "", server: String::new(), to }
     }
 
     /// For an answer that is to be stored: longer than `max` bytes, it is an error.
-    pub fn in_memory(max: usize) -> Page {
-        Page::to(To::Memory { max })
+    pub fn in_memory(max: usize) -> AnswerWriter {
+        AnswerWriter::to(To::Memory { max })
     }
 
     /// For a request.
-    pub fn new(reply: oneshot::Sender<Result<Begun, Error>>) -> Page {
-        Page::to(To::Request { reply, token: None })
+    pub fn new(reply: oneshot::Sender<Result<Begun, Error>>) -> AnswerWriter {
+        AnswerWriter::to(To::Request { reply, token: None })
     }
 
     /// Starts again with another server's result. `seen` gives the header token of a streamed response; a write's is
     /// not known by then.
-    pub fn begin(&mut self, server: &MemberName, seen: Option<Asked>) {
+    pub fn begin(&mut self, server: &MemberName, seen: Option<LazyToken>) {
         self.text.clear();
         self.server = server.to_string();
         if let To::Request { token, .. } = &mut self.to {

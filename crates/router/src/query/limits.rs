@@ -4,7 +4,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Value};
 
 use super::Error;
-use super::ask::Ask;
+use super::request::QueryRequest;
 
 /// The servers' default `net_buffer_length`. They check `max_allowed_packet` only for packets that exceed their buffer.
 const ALWAYS_FITS: u64 = 16 << 10;
@@ -13,8 +13,8 @@ const ALWAYS_FITS: u64 = 16 << 10;
 ///
 /// # Errors
 /// [`Error::Request`] names the limit; or the server cannot be asked for it.
-pub async fn check_request(conn: &mut Conn, ask: &Ask) -> Result<(), Error> {
-    let size = largest_packet(ask);
+pub async fn check_request(conn: &mut Conn, request: &QueryRequest) -> Result<(), Error> {
+    let size = largest_packet(request);
     if size < ALWAYS_FITS {
         return Ok(());
     }
@@ -30,9 +30,9 @@ pub async fn check_request(conn: &mut Conn, ask: &Ask) -> Result<(), Error> {
 }
 
 /// The longer of `COM_STMT_PREPARE` and `COM_STMT_EXECUTE`.
-fn largest_packet(ask: &Ask) -> u64 {
-    let count = ask.params.len() as u64;
-    let values: u64 = ask.params.iter().map(Value::bin_len).sum();
+fn largest_packet(request: &QueryRequest) -> u64 {
+    let count = request.params.len() as u64;
+    let values: u64 = request.params.iter().map(Value::bin_len).sum();
     let execute = 11 + count.div_ceil(8) + 2 * count + values;
-    execute.max(1 + ask.sql.len() as u64)
+    execute.max(1 + request.sql.len() as u64)
 }

@@ -12,7 +12,6 @@
 //! server account.
 
 mod answer;
-mod ask;
 mod defaults;
 mod durable;
 mod error;
@@ -20,6 +19,7 @@ mod limits;
 mod once;
 mod plain_http;
 mod pools;
+mod request;
 mod routes;
 mod run;
 mod schema;
@@ -45,10 +45,10 @@ use tokio::time::{Instant, interval};
 use tokio_util::io::ReaderStream;
 use tokio_util::sync::CancellationToken;
 
-use self::answer::{Begun, Body, Page};
-use self::ask::{Ask, SERVED_BY, TIMESTAMP, key, read_body, read_options};
+use self::answer::{AnswerWriter, Begun, Body};
 pub use self::error::Error;
 use self::pools::Pools;
+use self::request::{QueryRequest, SERVED_BY, TIMESTAMP, key, read_body, read_options};
 pub use self::routes::describe;
 use self::transactions::Transactions;
 use crate::fleet::{Fleet, Target};
@@ -170,17 +170,17 @@ async fn query(
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
-    let ask = match Ask::read(&headers, &body) {
-        Ok(ask) => ask,
+    let request = match QueryRequest::read(&headers, &body) {
+        Ok(request) => request,
         Err(error) => return error.into_response(),
     };
     let (reply, begun) = oneshot::channel();
     // A write continues after its client has disconnected. A retry with its key gets the outcome.
     tokio::spawn(async move {
-        let mut page = Page::new(reply);
-        match api.answer(&ask, &mut page).await {
-            Ok(token) => page.end(token).await,
-            Err(error) => page.fail(error).await,
+        let mut writer = AnswerWriter::new(reply);
+        match api.answer(&request, &mut writer).await {
+            Ok(token) => writer.end(token).await,
+            Err(error) => writer.fail(error).await,
         }
         drop(busy);
     });
@@ -237,9 +237,9 @@ async fn commit(State(api): State<Api>, Path(name): Path<String>, headers: Heade
 }
 
 async fn rollback(State(api): State<Api>, Path(name): Path<String>) -> Response {
-    match api.transactions.turn(&name) {
-        Ok(mut turn) => {
-            drop(api.transactions.remove(&name, &mut turn));
+    match api.transactions.acquire(&name) {
+        Ok(mut locked) => {
+            drop(api.transactions.remove(&name, &mut locked));
             Json(RolledBack {}).into_response()
         }
         Err(error) => error.into_response(),

@@ -8,7 +8,7 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
 use super::Error;
-use super::ask::Key;
+use super::request::Key;
 
 /// An answer is written to the binlog, and kept for a day: enough for the rows of a RETURNING.
 pub const ANSWER_MAX: usize = 1 << 20;

@@ -103,12 +103,12 @@ impl Api {
     async fn tls_verdict_at(&self, target: &Target, deadline: Instant) -> Result<Verdict, Error> {
         let deadline = deadline.min(Instant::now() + ANSWER_WITHIN);
         let mut conn = self.pools.get(target, Access::Defaults, deadline).await?;
-        let ask = async {
+        let checking = async {
             let setting: Option<Vec<u8>> = conn.query_first(QUERIES[0]).await?;
             let account: Option<Vec<u8>> = conn.query_first(QUERIES[1]).await?;
             Ok(tls_requirement::check(setting.as_deref(), account.as_deref()))
         };
-        let answer = timeout_at(deadline, ask).await;
+        let answer = timeout_at(deadline, checking).await;
         match answer.unwrap_or_else(|late| Err(std::io::Error::from(late).into())) {
             Ok(Err(TlsRequired::Unknown)) | Err(mysql_async::Error::Server(_))
                 if !self.config.tls.is_required() =>

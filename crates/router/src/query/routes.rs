@@ -4,7 +4,7 @@ use axum::{Json, Router};
 use plimsoll_node::openapi::{Document, Route, Routes};
 use serde_json::{Map, Value, json};
 
-use super::ask::Query;
+use super::request::Query;
 use super::schema::Answer;
 use super::{Api, Beginning, Committed, Opened, RolledBack};
 

@@ -8,10 +8,10 @@ use plimsoll_mysql::server::Flavor;
 use plimsoll_node::token::Token;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::answer::Page;
-use super::ask::{Ask, Key};
+use super::answer::AnswerWriter;
 use super::once::{self, ANSWER_MAX, Claim};
 use super::pools::Access;
+use super::request::{Key, QueryRequest};
 use super::transactions::{Location, Open};
 use super::{Api, Error, limits};
 use crate::fleet::{Admission, Commit, Need, READ_ATTEMPTS, Reading, Requirement, Seen, Target};
@@ -43,23 +43,27 @@ const NO_ONCE: &str = "this statement may commit implicitly, so its response can
 
 impl Api {
     /// Runs a statement and writes its result. Returns a token that covers what it read or changed. The caller passes
-    /// an error to [`Page::fail`].
-    pub(super) async fn answer(&self, ask: &Ask, page: &mut Page) -> Result<Option<Token>, Error> {
+    /// an error to [`AnswerWriter::fail`].
+    pub(super) async fn answer(
+        &self,
+        request: &QueryRequest,
+        writer: &mut AnswerWriter,
+    ) -> Result<Option<Token>, Error> {
         // Servers' settings do not change how SQL is read here: `Pools` sets them.
         let facts = Facts::new(self.flavor().await?);
-        let verdict = classify(ask.sql.as_bytes(), &facts)?;
-        let options = verdict.options.or(ask.options.clone());
+        let verdict = classify(request.sql.as_bytes(), &facts)?;
+        let options = verdict.options.or(request.options.clone());
         self.check_token(&options)?;
-        if let Some(name) = &ask.transaction {
-            return self.in_transaction(name, ask, &verdict.destination, page).await;
+        if let Some(name) = &request.transaction {
+            return self.in_transaction(name, request, &verdict.destination, writer).await;
         }
         let deadline = Instant::now() + options.max_wait.unwrap_or(self.config.max_wait);
-        self.guard_replication(ask, &facts, deadline).await?;
-        match (verdict.destination, &ask.key) {
-            (Destination::Read, _) => self.read(ask, &options, page, deadline).await,
-            (Destination::Source { .. }, None) => self.write(ask, page, deadline).await,
-            (Destination::Source { .. }, Some(key)) if ask.stays_in_transaction() => {
-                self.write_once(ask, key, page, deadline).await
+        self.guard_replication(request, &facts, deadline).await?;
+        match (verdict.destination, &request.key) {
+            (Destination::Read, _) => self.read(request, &options, writer, deadline).await,
+            (Destination::Source { .. }, None) => self.write(request, writer, deadline).await,
+            (Destination::Source { .. }, Some(key)) if request.stays_in_transaction() => {
+                self.write_once(request, key, writer, deadline).await
             }
             (Destination::Source { .. }, Some(_)) => Err(Error::Statement(NO_ONCE)),
             _ => Err(Error::Statement(NEEDS_SESSION)),
@@ -68,7 +72,7 @@ impl Api {
 
     /// The servers' flavor, queried once.
     pub(super) async fn flavor(&self) -> Result<Flavor, Error> {
-        let ask = async || {
+        let detect = async || {
             let deadline = Instant::now() + self.config.max_wait;
             let reading = self.fleet.reader(Need::Any, &Seen::default(), deadline).await?;
             let mut conn = self.pools.get(&reading.target, Access::Read, deadline).await?;
@@ -77,7 +81,7 @@ impl Api {
                 versions.map_err(Error::driver)?.unwrap_or_default();
             Ok(Flavor::detect(&version, &comment))
         };
-        self.flavor.get_or_try_init(ask).await.copied()
+        self.flavor.get_or_try_init(detect).await.copied()
     }
 
     /// A write does not wait for the request's token, but that must still be valid for this cluster.
@@ -129,31 +133,31 @@ impl Api {
     /// Reads at a server that is fresh enough. Retries if the connection breaks before the response has begun.
     async fn read(
         &self,
-        ask: &Ask,
+        request: &QueryRequest,
         options: &ReadOptions,
-        page: &mut Page,
+        writer: &mut AnswerWriter,
         deadline: Instant,
     ) -> Result<Option<Token>, Error> {
         let mut lost = 0;
         loop {
             let (reading, conn) = self.connected_reader(options, deadline).await?;
-            if self.needs_source(&reading, ask).await? {
+            if self.needs_source(&reading, request).await? {
                 drop((reading, conn));
-                return self.write(ask, page, deadline).await;
+                return self.write(request, writer, deadline).await;
             }
-            let error = match self.read_at(&reading, conn, ask, page).await {
+            let error = match self.read_at(&reading, conn, request, writer).await {
                 Ok(token) => return Ok(token),
                 Err(error) => error,
             };
             lost += 1;
             match error {
-                error if page.has_begun() || error.is_row_too_large() => return Err(error),
+                error if writer.has_begun() || error.is_row_too_large() => return Err(error),
                 Error::Connection(_) if lost < READ_ATTEMPTS && Instant::now() < deadline => {
                     sleep(PAUSE).await;
                 }
                 // A view that writes: it was refused, and has changed nothing.
                 error if error.is_read_only() => {
-                    return self.write(ask, page, deadline).await;
+                    return self.write(request, writer, deadline).await;
                 }
                 error => return Err(error),
             }
@@ -161,27 +165,28 @@ impl Api {
     }
 
     /// Whether a view in the read may give another answer at this replica than at the source.
-    async fn needs_source(&self, reading: &Reading, ask: &Ask) -> Result<bool, Error> {
+    async fn needs_source(&self, reading: &Reading, request: &QueryRequest) -> Result<bool, Error> {
         if reading.source {
             return Ok(false);
         }
         let flavor = self.flavor().await?;
         let views = self.fleet.views(&reading.target, flavor).await;
-        Ok(views
-            .is_none_or(|views| views.named_in(ask.sql.as_bytes(), &Facts::new(flavor)).is_some()))
+        Ok(views.is_none_or(|views| {
+            views.named_in(request.sql.as_bytes(), &Facts::new(flavor)).is_some()
+        }))
     }
 
     async fn read_at(
         &self,
         reading: &Reading,
         mut conn: Conn,
-        ask: &Ask,
-        page: &mut Page,
+        request: &QueryRequest,
+        writer: &mut AnswerWriter,
     ) -> Result<Option<Token>, Error> {
         let (fleet, seen) = (self.fleet.clone(), reading.seen());
         let early = async move { fleet.token_of(&seen, soon()).await.ok().flatten() };
-        page.begin(&reading.target.name, Some(Box::pin(early)));
-        let done = run(&mut conn, ask, page).await;
+        writer.begin(&reading.target.name, Some(Box::pin(early)));
+        let done = run(&mut conn, request, writer).await;
         release(conn, &done).await;
         done?;
         Ok(self.token_at(&reading.target, &reading.seen()).await)
@@ -190,21 +195,21 @@ impl Api {
     /// Runs a statement that may write, at the source, once.
     async fn write(
         &self,
-        ask: &Ask,
-        page: &mut Page,
+        request: &QueryRequest,
+        writer: &mut AnswerWriter,
         deadline: Instant,
     ) -> Result<Option<Token>, Error> {
         let facts = Facts::new(self.flavor().await?);
-        let (impact, mut lost) = (Impact::of(ask.sql.as_bytes(), &facts), 0);
+        let (impact, mut lost) = (Impact::of(request.sql.as_bytes(), &facts), 0);
         loop {
             let (target, mut conn, _admission) = self.admitted(impact.writes, deadline).await?;
             // The statement may leave any session state.
             conn.reset_connection(true);
-            page.begin(&target.name, None);
+            writer.begin(&target.name, None);
             let writing = async {
                 let before = self.fleet.committed_up_to();
-                run(&mut conn, ask, page).await?;
-                if impact.writes && !calls_nothing(ask.sql.as_bytes(), &facts) {
+                run(&mut conn, request, writer).await?;
+                if impact.writes && !calls_nothing(request.sql.as_bytes(), &facts) {
                     let logs = conn
                         .query_first(unreplicated::LOG_BIN_QUERY)
                         .await
@@ -225,15 +230,17 @@ impl Api {
                 Err(error) if error.is_row_too_large() => return Err(error),
                 Err(error)
                     if error.is_read_only()
-                        && ask.is_refused_whole()
-                        && !page.has_begun()
+                        && request.is_refused_whole()
+                        && !writer.has_begun()
                         && Instant::now() < deadline =>
                 {
                     // It was the source a moment ago; nothing was changed.
                     sleep(PAUSE).await;
                 }
                 Err(Error::Connection(_) | Error::Unknown { .. })
-                    if impact.is_repeatable() && !page.has_begun() && lost + 1 < READ_ATTEMPTS =>
+                    if impact.is_repeatable()
+                        && !writer.has_begun()
+                        && lost + 1 < READ_ATTEMPTS =>
                 {
                     lost += 1;
                     sleep(PAUSE).await;
@@ -261,22 +268,22 @@ impl Api {
     /// Runs a write whose response is stored with it. The key makes it safe to retry after a lost connection.
     async fn write_once(
         &self,
-        ask: &Ask,
+        request: &QueryRequest,
         key: &Key,
-        page: &mut Page,
+        writer: &mut AnswerWriter,
         deadline: Instant,
     ) -> Result<Option<Token>, Error> {
         loop {
             let (target, mut conn, _admission) = self.admitted(true, deadline).await?;
-            page.begin(&target.name, None);
+            writer.begin(&target.name, None);
             let done = tokio::select! {
-                done = self.once(&mut conn, &target, ask, key) => done,
+                done = self.once(&mut conn, &target, request, key) => done,
                 () = self.fleet.replaced(&target) => Err(Error::unknown(&target)),
             };
             release(conn, &done).await;
             match done {
                 Ok(answer) => {
-                    page.repeat(&answer);
+                    writer.repeat(&answer);
                     return Ok(self.token_at(&target, &self.fleet.saw(&target)).await);
                 }
                 Err(error) if error.is_row_too_large() => return Err(error),
@@ -297,15 +304,15 @@ impl Api {
     async fn in_transaction(
         &self,
         name: &str,
-        ask: &Ask,
+        request: &QueryRequest,
         destination: &Destination,
-        page: &mut Page,
+        writer: &mut AnswerWriter,
     ) -> Result<Option<Token>, Error> {
-        let mut turn = self.transactions.turn(name)?;
-        let Some(open) = turn.as_mut() else { return Err(Error::NoTransaction(name.to_owned())) };
+        let mut locked = self.transactions.acquire(name)?;
+        let Some(open) = locked.as_mut() else { return Err(Error::NoTransaction(name.to_owned())) };
         match (destination, &open.location) {
             (Destination::Read, Location::Reader(reading))
-                if self.needs_source(reading, ask).await? =>
+                if self.needs_source(reading, request).await? =>
             {
                 return Err(Error::Statement(ONLY_READS));
             }
@@ -313,17 +320,18 @@ impl Api {
             (Destination::Source { .. }, Location::Reader(_)) => {
                 return Err(Error::Statement(ONLY_READS));
             }
-            (Destination::Source { .. }, Location::Source(_)) if ask.stays_in_transaction() => {}
+            (Destination::Source { .. }, Location::Source(_)) if request.stays_in_transaction() => {
+            }
             (Destination::Source { .. }, _) => return Err(Error::Statement(COMMITS)),
             _ => return Err(Error::Statement(NEEDS_SESSION)),
         }
-        page.begin(&open.target().name, None);
+        writer.begin(&open.target().name, None);
         let running = async {
             if let Location::Source(target) = &open.location {
-                let impact = Impact::of(ask.sql.as_bytes(), &Facts::new(self.flavor().await?));
+                let impact = Impact::of(request.sql.as_bytes(), &Facts::new(self.flavor().await?));
                 self.admit_in_transaction(&mut open.admission, target, impact).await?;
             }
-            run(&mut open.conn, ask, page).await
+            run(&mut open.conn, request, writer).await
         };
         let done = running.await;
         open.admission.statement_ended();
@@ -334,7 +342,7 @@ impl Api {
             // It may have read its own uncommitted writes, so the token comes only with the commit.
             done => return done.map(|()| None),
         };
-        if let Some(open) = self.transactions.remove(name, &mut turn) {
+        if let Some(open) = self.transactions.remove(name, &mut locked) {
             close(open.conn).await;
         }
         Err(Error::RolledBack(why))
@@ -370,15 +378,15 @@ impl Api {
         name: &str,
         key: Option<&Key>,
     ) -> Result<(Target, Option<Token>), Error> {
-        let mut turn = match (self.transactions.turn(name), key) {
+        let mut locked = match (self.transactions.acquire(name), key) {
             (Err(Error::NoTransaction(name)), Some(key)) => {
                 return self.was_committed(key).await?.ok_or(Error::NoTransaction(name));
             }
-            (turn, _) => turn?,
+            (locked, _) => locked?,
         };
         let gone = || Error::NoTransaction(name.to_owned());
         let Open { mut conn, location, mut admission, .. } =
-            self.transactions.remove(name, &mut turn).ok_or_else(gone)?;
+            self.transactions.remove(name, &mut locked).ok_or_else(gone)?;
         if let Location::Source(target) = &location {
             // Storing the key is a write.
             let impact = Impact { writes: key.is_some(), tables: false, boundary: true };
@@ -421,7 +429,7 @@ impl Api {
         &self,
         conn: &mut Conn,
         target: &Target,
-        ask: &Ask,
+        request: &QueryRequest,
         key: &Key,
     ) -> Result<Vec<u8>, Error> {
         if let Claim::Answered(answer) = once::claim(conn, key).await? {
@@ -429,9 +437,9 @@ impl Api {
             self.confirmed(&Commit::Unidentified, target, None).await?;
             return Ok(answer);
         }
-        let mut page = Page::in_memory(ANSWER_MAX);
-        run(conn, ask, &mut page).await?;
-        let answer = page.into_text();
+        let mut writer = AnswerWriter::in_memory(ANSWER_MAX);
+        run(conn, request, &mut writer).await?;
+        let answer = writer.into_text();
         let before = self.fleet.committed_up_to();
         once::commit(conn, key, &answer).await?;
         self.durable(conn, target, before).await?;
@@ -464,11 +472,15 @@ fn soon() -> Instant {
     Instant::now() + TOKEN_WITHIN
 }
 
-async fn run(conn: &mut Conn, ask: &Ask, page: &mut Page) -> Result<(), Error> {
-    limits::check_request(conn, ask).await?;
-    let result = conn.exec_iter(ask.sql.as_str(), ask.params.clone()).await;
+async fn run(
+    conn: &mut Conn,
+    request: &QueryRequest,
+    writer: &mut AnswerWriter,
+) -> Result<(), Error> {
+    limits::check_request(conn, request).await?;
+    let result = conn.exec_iter(request.sql.as_str(), request.params.clone()).await;
     let mut result = result.map_err(Error::driver)?;
-    page.write_results(&mut result).await?;
+    writer.write_results(&mut result).await?;
     // The driver holds back an error that follows a complete result of a CALL.
     result.drop_result().await.map_err(Error::driver)
 }

@@ -1,4 +1,4 @@
-//! The JSON schemas of what `ask` parses and `answer` writes by hand, value by value.
+//! The JSON schemas of what `request` parses and `answer` writes by hand, value by value.
 
 #![expect(dead_code, reason = "the types here only describe JSON")]
 

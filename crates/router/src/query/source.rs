@@ -4,7 +4,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row};
 use tokio::time::Instant;
 
-use super::ask::Ask;
+use super::request::QueryRequest;
 use super::{Api, Error};
 use crate::fleet::{Admission, Intent, Target};
 use crate::statement::replication::procedures::CallTree;
@@ -47,12 +47,12 @@ impl Api {
     /// Checks the statement, and the procedures that it calls.
     pub(super) async fn guard_replication(
         &self,
-        ask: &Ask,
+        request: &QueryRequest,
         facts: &Facts,
         deadline: Instant,
     ) -> Result<(), Error> {
         let database = self.config.database.as_deref().map(str::as_bytes);
-        let calls = check(ask.sql.as_bytes(), facts, database, Edits::Impossible)
+        let calls = check(request.sql.as_bytes(), facts, database, Edits::Impossible)
             .map_err(Error::unreplicated)?
             .calls;
         let mut tree = CallTree::new(calls);

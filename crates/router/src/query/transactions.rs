@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use mysql_async::Conn;
-use tokio::sync::{Mutex as Turn, OwnedMutexGuard};
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio::time::Instant;
 
 use super::Error;
@@ -45,11 +45,11 @@ impl Open {
 }
 
 /// A request's exclusive access to a transaction. Empty once that has ended.
-pub type Turned = OwnedMutexGuard<Option<Open>>;
+pub type Locked = OwnedMutexGuard<Option<Open>>;
 
 /// The open transactions of this router.
 pub struct Transactions {
-    open: Mutex<HashMap<String, Arc<Turn<Option<Open>>>>>,
+    open: Mutex<HashMap<String, Arc<AsyncMutex<Option<Open>>>>>,
     most: usize,
     idle: Duration,
 }
@@ -60,7 +60,7 @@ impl Transactions {
         Transactions { open: Mutex::default(), most, idle }
     }
 
-    fn all(&self) -> MutexGuard<'_, HashMap<String, Arc<Turn<Option<Open>>>>> {
+    fn all(&self) -> MutexGuard<'_, HashMap<String, Arc<AsyncMutex<Option<Open>>>>> {
         lock(&self.open)
     }
 
@@ -74,30 +74,30 @@ impl Transactions {
     pub fn add(&self, open: Open) -> Result<String, Error> {
         self.room()?;
         let name = format!("{:032x}", rand::random::<u128>());
-        self.all().insert(name.clone(), Arc::new(Turn::new(Some(open))));
+        self.all().insert(name.clone(), Arc::new(AsyncMutex::new(Some(open))));
         Ok(name)
     }
 
     /// Locks a transaction for one request. Fails if another request has it.
-    pub fn turn(&self, name: &str) -> Result<Turned, Error> {
+    pub fn acquire(&self, name: &str) -> Result<Locked, Error> {
         let none = || Error::NoTransaction(name.chars().take(64).collect());
         let found = self.all().get(name).cloned().ok_or_else(none)?;
-        let mut turn = found.try_lock_owned().map_err(|_| Error::TransactionBusy)?;
-        let open = turn.as_mut().ok_or_else(none)?;
+        let mut locked = found.try_lock_owned().map_err(|_| Error::TransactionBusy)?;
+        let open = locked.as_mut().ok_or_else(none)?;
         open.used = Instant::now();
-        Ok(turn)
+        Ok(locked)
     }
 
     /// Unregisters a transaction. Dropping the result rolls it back, unless it has ended.
-    pub fn remove(&self, name: &str, turn: &mut Turned) -> Option<Open> {
+    pub fn remove(&self, name: &str, locked: &mut Locked) -> Option<Open> {
         self.all().remove(name);
-        turn.take()
+        locked.take()
     }
 
     /// Rolls back those that are idle for too long.
     pub fn expire(&self) {
         let now = Instant::now();
-        self.all().retain(|_, turn| match turn.try_lock() {
+        self.all().retain(|_, locked| match locked.try_lock() {
             Ok(open) => open.as_ref().is_some_and(|open| now - open.used < self.idle),
             // A request is under way.
             Err(_) => true,

@@ -130,7 +130,7 @@ impl Sim {
         }
         match self.below(20) {
             0 => search.set_ceiling(None),
-            1..=5 => self.members[index].to_agent.push_back(ToAgent::Ask(at)),
+            1..=5 => self.members[index].to_agent.push_back(ToAgent::AgentRequest(at)),
             _ => {}
         }
     }

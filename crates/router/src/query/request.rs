@@ -91,7 +91,7 @@ fn shallow(param: &RawValue) -> Result<serde_json::Value, &'static str> {
 }
 
 /// A statement with its parameters and options.
-pub struct Ask {
+pub struct QueryRequest {
     /// With a `?` for each parameter.
     pub sql: String,
     /// The driver reports a wrong number of them.
@@ -111,9 +111,9 @@ pub struct Key {
     pub digest: Vec<u8>,
 }
 
-impl Ask {
+impl QueryRequest {
     /// Parses a request.
-    pub fn read(headers: &HeaderMap, body: &[u8]) -> Result<Ask, Error> {
+    pub fn read(headers: &HeaderMap, body: &[u8]) -> Result<QueryRequest, Error> {
         let Query { sql, params } = read_body(body)?;
         let params = params.into_iter().enumerate().map(|(index, value)| {
             shallow(&value)
@@ -122,7 +122,7 @@ impl Ask {
         });
         let params = params.collect::<Result<_, _>>()?;
         let transaction = header(headers, &TRANSACTION)?.map(str::to_owned);
-        Ok(Ask {
+        Ok(QueryRequest {
             sql,
             params,
             options: read_options(headers)?,
@@ -133,7 +133,7 @@ impl Ask {
 }
 
 /// Servers' settings do not change how SQL is read here: `Pools` sets them.
-impl Ask {
+impl QueryRequest {
     /// See [`stays_in_transaction`].
     pub(crate) fn stays_in_transaction(&self) -> bool {
         stays_in_transaction(self.sql.as_bytes(), &Facts::new(Flavor::Mysql))
@@ -201,21 +201,23 @@ mod tests {
         headers.insert(TIMESTAMP, HeaderValue::from_static("aYB"));
         headers.insert(CONSISTENCY, HeaderValue::from_static("bounded=5s"));
         headers.insert(KEY, HeaderValue::from_static("order-7"));
-        let ask = Ask::read(&headers, br#"{"sql": "SELECT ?", "params": [null, "a"]}"#).unwrap();
+        let request =
+            QueryRequest::read(&headers, br#"{"sql": "SELECT ?", "params": [null, "a"]}"#).unwrap();
         let params = [Value::NULL, Value::Bytes(b"a".to_vec())];
-        assert_eq!((ask.sql.as_str(), &ask.params[..]), ("SELECT ?", &params[..]));
-        assert_eq!(ask.options.level, Some(Level::Bounded(Duration::from_secs(5))));
-        assert_eq!(ask.options.after.as_deref(), Some("aYB"));
-        assert_eq!(ask.key.unwrap().digest.len(), 32);
+        assert_eq!((request.sql.as_str(), &request.params[..]), ("SELECT ?", &params[..]));
+        assert_eq!(request.options.level, Some(Level::Bounded(Duration::from_secs(5))));
+        assert_eq!(request.options.after.as_deref(), Some("aYB"));
+        assert_eq!(request.key.unwrap().digest.len(), 32);
     }
 
     #[test]
     fn what_is_wrong_is_named() {
         let none = HeaderMap::new();
-        let refused = |headers: &HeaderMap, body: &str| match Ask::read(headers, body.as_bytes()) {
-            Err(error) => error.to_string(),
-            Ok(_) => panic!("{body}"),
-        };
+        let refused =
+            |headers: &HeaderMap, body: &str| match QueryRequest::read(headers, body.as_bytes()) {
+                Err(error) => error.to_string(),
+                Ok(_) => panic!("{body}"),
+            };
         for (body, named) in [
             ("", "invalid request body"),
             (r#"{"params": []}"#, "`sql`"),
