@@ -1,8 +1,9 @@
-"""The fault matrix: a black-box test of a plimsoll binary. Needs root. See docs/internals/verification.md."""
+"""The fault matrix and the sequences: black-box tests of a binary. Needs root. See docs/internals/verification.md."""
 
 import argparse
 import multiprocessing
 import os
+import random
 import re
 import shutil
 import sys
@@ -13,13 +14,15 @@ from pathlib import Path
 import cases
 import checks
 import dns
+import host_losses
 import sandbox
 import trial
 from cluster import Cluster
 from engines import ENGINES
 from observer import Observer
+from sequence import Run, Sequence, Violation
 
-COLUMNS = ("cases", "passed", "lost", "status", "writes", "prediction", "source", "recovery", "error")
+COLUMNS = ("cases", "passed", "lost", "data", "status", "writes", "prediction", "source", "recovery", "error")
 
 
 def arguments():
@@ -30,13 +33,23 @@ def arguments():
     parser.add_argument("--engine", choices=ENGINES, help="default: all")
     parser.add_argument("--filter", default="", help="a regular expression for the names of cases")
     parser.add_argument("--pairs", type=int, default=100)
-    parser.add_argument("--seed", type=int, default=0)
+    parser.add_argument("--steps", type=int, help="run the sequences instead, with this many faults in each")
+    parser.add_argument("--seed", type=int, help="default: 0 for the pairs, and a new one for the sequences")
     parser.add_argument("--jobs", type=int, default=1, help="how many clusters run at once")
     parser.add_argument("--resume", type=Path, help="an earlier run's output; its passed cases are only counted")
     parser.add_argument("--bystander", type=int, default=0, metavar="MB", help="a table that no client writes")
     parser.add_argument("--generous", action="store_true", help="time limits for an overloaded machine")
     parser.add_argument("--list", action="store_true", help="only print the cases")
-    return parser.parse_args()
+    options = parser.parse_args()
+    if options.seed is None:
+        options.seed = random.getrandbits(32) if options.steps else 0
+    return options
+
+
+def generate(engine, options):
+    if not options.steps:
+        return cases.generate(engine, options.pairs, options.seed, options.bystander > 0)
+    return [Sequence("hosts", host_losses.script, options.steps, options.seed)]
 
 
 def can_reuse(cluster, case):
@@ -48,13 +61,20 @@ def can_reuse(cluster, case):
 
 def run_case(cluster, case, options):
     """Prints the outcome, and returns the columns that it counts in."""
-    seen = Observer(cluster, trial.GENEROUS if options.generous else trial.Limits(), checks.concerns_balancers(case))
+    limits = trial.GENEROUS if options.generous else trial.Limits()
+    seen = Run(cluster, limits, case) if options.steps else Observer(cluster, limits, checks.concerns_balancers(case))
     violations, measured = [], {}
     try:
         if not cluster.is_built:
             cluster.build(options.bystander)
         with seen:
-            violations.extend(trial.run(seen, case, measured))
+            if options.steps:
+                cluster.reusable = False
+                case.script(seen, measured)
+            else:
+                violations.extend(trial.run(seen, case, measured))
+    except Violation as violation:
+        violations.append(str(violation))
     except Exception as error:
         violations.append(f"error: {error!r}")
         seen.note(traceback.format_exc())
@@ -111,7 +131,7 @@ def main():
     plan = [
         (name, case)
         for name in ([options.engine] if options.engine else ENGINES)
-        for case in cases.generate(ENGINES[name], options.pairs, options.seed, options.bystander > 0)
+        for case in generate(ENGINES[name], options)
         if re.search(options.filter, str(case))
     ]
     if not plan:

@@ -5,7 +5,7 @@ import socket
 import threading
 from contextlib import closing
 from pathlib import Path
-from signal import SIGKILL
+from signal import SIGKILL, SIGQUIT
 
 import psycopg
 import pymysql
@@ -23,12 +23,17 @@ TABLES = [
 MAX_CONNECTIONS = 300
 
 
-def execute(connection, *statements):
-    """Returns the first column of the last result."""
+def rows(connection, *statements):
+    """Returns the last result."""
     cursor = connection.cursor()
     for statement in statements:
         cursor.execute(statement)
-    return [row[0] for row in cursor.fetchall()] if cursor.description else []
+    return list(cursor.fetchall()) if cursor.description else []
+
+
+def execute(connection, *statements):
+    """Returns the first column of the last result."""
+    return [row[0] for row in rows(connection, *statements)]
 
 
 class Engine:
@@ -39,12 +44,17 @@ class Engine:
         table = self.ledger.replace("ledger", "bystander")
         self.administer(host, f"CREATE TABLE {table} (id BIGINT PRIMARY KEY, pad TEXT)")
         for first in range(0, megabytes * 1000, 1000):
-            rows = ",".join(f"({key}, '{os.urandom(500).hex()}')" for key in range(first, first + 1000))
-            self.administer(host, f"INSERT INTO {table} VALUES {rows}")
+            values = ",".join(f"({key}, '{os.urandom(500).hex()}')" for key in range(first, first + 1000))
+            self.administer(host, f"INSERT INTO {table} VALUES {values}")
 
     def administer(self, host, *statements):
         with closing(self.administrator(host)) as connection:
             return execute(connection, *statements)
+
+    def query(self, host, *statements):
+        """As the administrator, on the application's tables."""
+        with closing(self.administrator(host)) as connection:
+            return rows(connection, self.enter_application, *statements)
 
 
 class MariaDB(Engine):
@@ -54,7 +64,7 @@ class MariaDB(Engine):
     options = ["innodb_log_file_size=32M"]
     settings = {"read_only": 1, "tx_read_only": 1}
     locks = {"global-lock": ["FLUSH TABLES WITH READ LOCK"], "table-lock": ["LOCK TABLES app.ledger READ"]}
-    ledger = "app.ledger"
+    ledger, enter_application, crash_signal = "app.ledger", "USE app", SIGKILL
     grants = []
     unlock = []
     move_binlog = "sed -i s,^log_bin=,log_bin=/var/lib/binlog/, /etc/mysql/my.cnf"
@@ -101,6 +111,9 @@ class MariaDB(Engine):
         execute(connection, statement)
         return connection.host
 
+    def is_read_only(self, error):
+        return error.args[:1] == (1290,)
+
     def set(self, host, name, value):
         """Returns the previous value."""
         return self.administer(host, f"SET @old = @@GLOBAL.{name}", f"SET GLOBAL {name} = {value}", "SELECT @old")[0]
@@ -131,7 +144,7 @@ class PostgreSQL(Engine):
     user, agent_user, url = "postgres", "postgres", "postgres://postgres@localhost"
     settings = {"default_transaction_read_only": "on", "synchronous_standby_names": "absent"}
     locks = {"table-lock": ["BEGIN", "LOCK TABLE ledger IN SHARE MODE"]}
-    ledger = "ledger"
+    ledger, enter_application, crash_signal = "ledger", "SET ROLE app", SIGQUIT
     move_binlog = f"mv {DATA}/pg_wal /var/lib/binlog/wal; ln -s /var/lib/binlog/wal {DATA}/pg_wal"
 
     def prepare(self, servers):
@@ -187,6 +200,9 @@ class PostgreSQL(Engine):
             finally:
                 timer.cancel()
         return connection.info.host
+
+    def is_read_only(self, error):
+        return isinstance(error, psycopg.errors.ReadOnlySqlTransaction)
 
     def set(self, host, name, value):
         (old,) = self.administer(host, f"SHOW {name}")

@@ -21,9 +21,10 @@ class Limits(NamedTuple):
     commit: int = 1  # A slower commit is not prompt.
     client: int = 8  # The clients' timeout.
     recovery: int = 120  # Until every member is back, with no operator.
+    step: int = 90  # Any wait of a sequence.
 
 
-GENEROUS = Limits(status=60, resume=120, gradual=240, hold=12, commit=5, client=15, recovery=240)
+GENEROUS = Limits(status=60, resume=120, gradual=240, hold=12, commit=5, client=15, recovery=240, step=240)
 
 
 def watch(seen, start, hold, limit, needs_writes):

@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 
 use crate::servers::versions;
-use crate::{cargo, servers, shell};
+use crate::{cargo, faults, servers, shell};
 
 /// A source other than MySQL and MariaDB.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -56,7 +56,7 @@ pub fn run(args: &Args) -> Result<()> {
         return on_postgres(args);
     }
     if args.hosts {
-        return plan(args, "setup::chaos::", ("PLIMSOLL_TEST_FAULTS", args.faults), &[], "1");
+        return faults::run_sequences("hosts", args.faults, args.seed);
     }
     if let Some(losses) = args.power_loss {
         return plan(

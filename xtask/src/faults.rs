@@ -1,6 +1,7 @@
-//! `cargo xtask faults`: the generated fault matrix in `tests/faults/`.
+//! `cargo xtask faults`: the generated fault matrix in `tests/faults/`. Its sequences run here too.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
@@ -45,14 +46,11 @@ pub struct Args {
 /// A case failed, none matches the filter, or the installation or the build failed.
 pub fn run(args: &Args) -> Result<()> {
     servers::install(servers::Mysql::Wanted)?;
-    let (cache, target) = (servers::cache_dir()?, cargo::target_dir()?);
+    let release = cargo::target_dir()?.join("release/plimsoll");
     if args.binary.is_none() && !args.list {
         cargo::run(&["build", "--release", "--package=plimsoll", "--bin=plimsoll"])?;
     }
-    let mut matrix = std::process::Command::new(cache.join("applications/bin/python"));
-    matrix.arg("-B").arg(cargo::workspace().join("tests/faults"));
-    matrix.arg(args.binary.clone().unwrap_or_else(|| target.join("release/plimsoll")));
-    matrix.arg("--servers").arg(&cache).arg("--logs").arg(target.join("tmp/faults"));
+    let mut matrix = runner(args.binary.as_deref().unwrap_or(&release))?;
     matrix.args([format!("--pairs={}", args.pairs), format!("--seed={}", args.seed)]);
     matrix.args([format!("--jobs={}", args.jobs), format!("--bystander={}", args.bystander)]);
     if let Some(output) = &args.resume {
@@ -63,4 +61,29 @@ pub fn run(args: &Args) -> Result<()> {
     matrix.args(args.list.then_some("--list"));
     ensure!(matrix.status().context("cannot start Python")?.success(), "the fault matrix failed");
     Ok(())
+}
+
+/// Runs the sequences whose names begin with `name`, with `steps` faults in each. The debug build has its assertions.
+///
+/// # Errors
+/// A sequence or the build failed.
+pub fn run_sequences(name: &str, steps: usize, seed: Option<u64>) -> Result<()> {
+    if steps == 0 {
+        return Ok(());
+    }
+    cargo::run(&["build", "--package=plimsoll", "--bin=plimsoll"])?;
+    let mut sequences = runner(&cargo::target_dir()?.join("debug/plimsoll"))?;
+    sequences.args([format!("--filter=^{name}"), format!("--steps={steps}")]);
+    sequences.args(seed.map(|seed| format!("--seed={seed}")));
+    let status = sequences.status().context("cannot start Python")?;
+    ensure!(status.success(), "a sequence failed; its seed is printed above");
+    Ok(())
+}
+
+fn runner(binary: &Path) -> Result<Command> {
+    let (cache, target) = (servers::cache_dir()?, cargo::target_dir()?);
+    let mut runner = Command::new(cache.join("applications/bin/python"));
+    runner.arg("-B").arg(cargo::workspace().join("tests/faults")).arg(binary);
+    runner.arg("--servers").arg(&cache).arg("--logs").arg(target.join("tmp/faults"));
+    Ok(runner)
 }

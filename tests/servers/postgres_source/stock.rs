@@ -10,9 +10,8 @@ use plimsoll::playground::postgres::Installation;
 use plimsoll_driver::{Signal, send};
 use serde_json::Value;
 
-use crate::servers::setup::host::{Host, Outcome, STEP_TIMEOUT, Site, kill_roles, outcome};
+use crate::servers::setup::host::{Host, Outcome, STEP_TIMEOUT, Site, outcome};
 use crate::servers::setup::until_status;
-use crate::support::network::Cable;
 use crate::support::playground::PLIMSOLL;
 use crate::support::postgres::VERSION;
 use crate::support::{Context, Result, ensure, footprint, process, wait};
@@ -178,13 +177,9 @@ impl<'a> Stock<'a> {
 
     /// `start`, `restart` or `promote`.
     pub async fn pg_ctl(&self, action: &str) -> Result<()> {
-        self.pg_ctl_with(action, "--wait").await
-    }
-
-    async fn pg_ctl_with(&self, action: &str, wait: &str) -> Result<()> {
         let file =
             format!("-c config_file={}", self.host.home.join("pg/postgresql.conf").display());
-        outcome(self.program("pg_ctl", &[action, wait, "-l", "server.log", "-o", &file])?)
+        outcome(self.program("pg_ctl", &[action, "--wait", "-l", "server.log", "-o", &file])?)
             .await?
             .succeeded()
             .map(drop)
@@ -257,31 +252,8 @@ impl<'a> Stock<'a> {
         process::exits("the server ends", STEP_TIMEOUT, pid).await
     }
 
-    /// As its unit would. A standby's start can wait for its agent.
-    pub async fn boot_server(&self) -> Result<()> {
-        if self.data.exists() && self.postmaster().is_none() {
-            self.pg_ctl_with("start", "--no-wait").await?;
-        }
-        Ok(())
-    }
-
     fn postmaster(&self) -> Option<u32> {
         fs::read_to_string(self.data.join("postmaster.pid")).ok()?.lines().next()?.parse().ok()
-    }
-
-    /// Ends everything, and nobody else is told.
-    pub async fn power_off(&mut self) -> Result<()> {
-        self.host.set_cable(Cable::Cut);
-        let mut service = self.service.take().context("not started")?;
-        kill_roles(&service)?;
-        service.kill().and_then(|()| service.wait())?;
-        self.quit_server().await
-    }
-
-    pub async fn power_on(&mut self) -> Result<()> {
-        self.host.set_cable(Cable::Whole);
-        self.boot_server().await?;
-        self.start_service()
     }
 
     pub async fn stop_service(&mut self) -> Result<()> {

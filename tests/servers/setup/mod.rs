@@ -1,6 +1,5 @@
 //! The getting-started page, run on three hosts with stock servers, with the mistakes that a user can make on the way.
 
-mod chaos;
 mod encrypted;
 pub(super) mod host;
 pub(super) mod host_loss;
