@@ -15,6 +15,7 @@ import cases
 import checks
 import dns
 import host_losses
+import random_faults
 import sandbox
 import trial
 from cluster import Cluster
@@ -22,6 +23,7 @@ from engines import ENGINES
 from observer import Observer
 from sequence import Run, Sequence, Violation
 
+ALL_SERVERS = (*cases.SERVERS, "replica2", "replica3", "replica4")
 COLUMNS = ("cases", "passed", "lost", "data", "status", "writes", "prediction", "source", "recovery", "error")
 
 
@@ -49,7 +51,10 @@ def arguments():
 def generate(engine, options):
     if not options.steps:
         return cases.generate(engine, options.pairs, options.seed, options.bystander > 0)
-    return [Sequence("hosts", host_losses.script, options.steps, options.seed)]
+    sequences = [("hosts", host_losses.script, cases.MEMBERS)]
+    if engine.has_router:
+        sequences += [(f"faults/{size}-servers", random_faults.script, ALL_SERVERS[:size]) for size in (3, 5)]
+    return [Sequence(name, script, options.steps, options.seed, members) for name, script, members in sequences]
 
 
 def can_reuse(cluster, case):
@@ -109,7 +114,7 @@ def work(plan, taken, counts, options):
             cluster = None
         if not case:
             return
-        cluster = cluster or Cluster(ENGINES[name], case.needs_binlog_disk)
+        cluster = cluster or Cluster(ENGINES[name], case)
         columns = run_case(cluster, case, options)
         with taken.get_lock():
             count(counts[name], columns)

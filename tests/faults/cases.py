@@ -27,6 +27,8 @@ class Case(NamedTuple):
     faults: tuple
     source_dies: bool = False  # While the faults last, to test the prediction.
 
+    members = MEMBERS
+
     @property
     def needs_binlog_disk(self):
         """Otherwise the binlog or the WAL shares the data's disk."""

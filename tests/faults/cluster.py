@@ -10,18 +10,19 @@ from contextlib import closing
 
 from engines import DATA
 from host import Host
-from sandbox import ENVIRONMENT, NAMES, WORK, shell, wait_for
+from sandbox import ENVIRONMENT, WORK, shell, wait_for
 
 CA = WORK / "ca.pem"
 
 
 class Cluster:
-    def __init__(self, engine, has_binlog_disk):
-        self.engine, self.has_binlog_disk = engine, has_binlog_disk
-        self.hosts = {role: Host(role, has_binlog_disk) for role in NAMES if role != "router" or engine.has_router}
+    def __init__(self, engine, case):
+        self.engine, self.has_binlog_disk = engine, case.needs_binlog_disk
+        roles = (*case.members, "router") if engine.has_router else case.members
+        self.hosts = {role: Host(role, self.has_binlog_disk) for role in roles}
         self.source, self.router = self.hosts["source"], self.hosts.get("router")
-        self.servers = [self.source, self.hosts["replica"]]
-        self.members = [*self.servers, self.hosts["witness"]]
+        self.members = [self.hosts[role] for role in case.members]
+        self.servers = [host for host in self.members if host.role != "witness"]
         self.entry = [self.router] if self.router else self.servers
         self.is_built, self.reusable, self.source_changed = False, True, False
         self.other_commits = []  # When writers other than the ledger's got an OK.
@@ -53,7 +54,7 @@ class Cluster:
         # The model has one router, on a host of its own.
         self.set_up(source, f"init --source {engine.url}" + " --router-port 0" * engine.has_router)
         for role, kind, option in [
-            ("replica", "replicas", f"--server {engine.url} --overwrite"),
+            *((host.role, "replicas", f"--server {engine.url} --overwrite") for host in self.servers[1:]),
             ("witness", "witnesses", "--witness"),
             ("router", "routers", "--router"),
         ]:
@@ -107,16 +108,20 @@ class Cluster:
         code, body = self.get(host, 7101, "/v1/status")
         return json.loads(body) if code == 200 else None
 
+    def agent_status(self, host):
+        return json.loads(self.get(host, 7002, "/v1/status")[1])
+
     def leader(self):
         return next(((host, status) for host in self.members if (status := self.status(host))), (None, None))
 
     def is_whole(self):
         leader, status = self.leader()
+        states = [one["state"] for one in status["coordinators"] if one["state"] != "spare"] if status else []
         return (
             leader not in (None, self.source)
             and (status["healthy"], status["protection"], status["source"]) == (True, "protected", self.source.name)
             and not (status["risks"] or status["alarms"])
-            and sorted(one["state"] for one in status["coordinators"]) == ["leader", "standby", "standby"]
+            and sorted(states) == ["leader", "standby", "standby"]
         )
 
     def predict(self):

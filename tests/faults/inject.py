@@ -6,9 +6,12 @@ import itertools
 import os
 import re
 import resource
+import select
+import socket
 import struct
 import threading
 import time
+from collections import deque
 from contextlib import ExitStack, closing, contextmanager, suppress
 from signal import SIGCONT, SIGKILL, SIGSTOP
 
@@ -20,6 +23,8 @@ from sandbox import background, repeating, shell, wait_for
 FIFREEZE, FITHAW, EXT4_SHUTDOWN, NO_FLUSH = 0xC0045877, 0xC0045878, 0x8004587D, struct.pack("I", 2)
 # How long a slow disk holds each write, and a slow process pauses between short runs.
 DELAY = 2
+LATENCY = 0.1
+SOL_PACKET, PACKET_VNET_HDR, ALL_PROTOCOLS = 263, 15, 3
 SERIAL = itertools.count(1)
 
 
@@ -152,7 +157,7 @@ def link(cluster, host, fault):
         at, hook, action = host, "output", f'meta priority set "1:{number}"'
     else:
         actions = {"gone": "reject with tcp reset", "hung": "drop", "full": "numgen random mod 10 < 3 drop"}
-        actions["small-mtu"] = "meta length > 1400 drop"
+        actions |= {"small-mtu": "meta length > 1400 drop", "lossy": "numgen random mod 10 < 2 drop"}
         at, hook, action = peer, "input", actions[fault.way]
     rule = f"ip saddr {host.address} ip daddr {peer.address} tcp dport {port} counter {action}"
     at.run(f"nft 'table ip fault{number} {{ chain rules {{ type filter hook {hook} priority 0; {rule}; }}; }}'")
@@ -173,6 +178,35 @@ def network(cluster, host, fault):
 
 
 @contextmanager
+def latency(host):
+    """Delays the host's frames in both directions. A thread relays them, because not every kernel has netem."""
+
+    def attach(device):
+        end = stack.enter_context(socket.socket(socket.AF_PACKET, socket.SOCK_RAW))
+        # The header carries the state of checksum and segmentation offload.
+        end.setsockopt(SOL_PACKET, PACKET_VNET_HDR, 1)
+        end.bind((device, ALL_PROTOCOLS))
+        return end
+
+    def relay():
+        for end in select.select([inner, outer], [], [], 0.005)[0]:
+            frames.append((time.monotonic() + LATENCY, outer if end is inner else inner, end.recv(1 << 17)))
+        while frames and frames[0][0] <= time.monotonic():
+            _, end, frame = frames.popleft()
+            with suppress(OSError):
+                end.send(frame)
+
+    shell("ip link add name relay arp off up type veth peer name lan-relay; ip link set dev lan-relay master lan up")
+    with ExitStack() as stack:
+        inner, outer, frames = attach(host.name), attach("relay"), deque()
+        stack.callback(shell, "ip link delete dev relay")
+        shell(f"ip link set dev {host.name} nomaster")
+        with repeating(relay, 0):
+            yield
+    shell(f"ip link set dev {host.name} master lan")
+
+
+@contextmanager
 def process(cluster, host, fault):
     """Repeats the signal, so that it also reaches a restarted process."""
 
@@ -188,7 +222,9 @@ def process(cluster, host, fault):
 
 
 @contextmanager
-def disk(cluster, host, fault):
+def filled(root):
+    """Takes all space of a file system, and any that becomes free."""
+
     def fill():
         for size in (1 << 30, 1 << 24, 1 << 18, 1 << 12):
             try:
@@ -198,6 +234,17 @@ def disk(cluster, host, fault):
                 if error.errno != errno.ENOSPC:
                     raise
 
+    filler = os.open(".", os.O_TMPFILE | os.O_WRONLY, dir_fd=root)
+    try:
+        fill()
+        with repeating(fill, 0.2):
+            yield
+    finally:
+        os.close(filler)
+
+
+@contextmanager
+def disk(cluster, host, fault):
     def delay_writes():
         fcntl.ioctl(root, FIFREEZE)
         time.sleep(DELAY)
@@ -213,10 +260,7 @@ def disk(cluster, host, fault):
         elif fault.way == "slow":
             undo.enter_context(repeating(delay_writes, 0))
         else:
-            filler = os.open(".", os.O_TMPFILE | os.O_WRONLY, dir_fd=root)
-            undo.callback(os.close, filler)
-            fill()
-            undo.enter_context(repeating(fill, 0.2))
+            undo.enter_context(filled(root))
             if fault.resource == "log-disk":
                 # Uses up the preallocated segments.
                 background(write, cluster, (insert_bulk(4) for _ in range(100)))

@@ -30,16 +30,30 @@ class Ledger:
 
         def step(session):
             time.sleep(DIRECT_PAUSE)
-            self.insert(session, next(self.keys))
+            self.insert(session, session.write)
 
         for host in self.run.cluster.servers:
             self.run.start_client(step, host, self.run.limits.client)
         return self
 
-    def insert(self, session, key):
+    def write_through_router(self, clients):
+        """Every third write is a transaction with a second INSERT, which is rolled back."""
+
+        def step(session):
+            def transaction(insert):
+                undone = f"INSERT INTO {self.table} VALUES (-1, 'undone')"
+                session.query("BEGIN", insert, "SAVEPOINT s", undone, "ROLLBACK TO s", "COMMIT")
+
+            self.insert(session, session.query if len(self.attempted) % 3 else transaction)
+
+        for _ in range(clients):
+            self.run.start_application(step)
+        return self
+
+    def insert(self, session, send):
+        key, sent = next(self.keys), now()
         self.attempted.add(key)
-        sent = now()
-        session.write(f"INSERT INTO {self.table} VALUES ({key}, '{'x' * (key % 60)}')")
+        send(f"INSERT INTO {self.table} VALUES ({key}, '{'x' * (key % 60)}')")
         self.commits.append(Commit(key, session.host.name, sent, now()))
 
     def next_commit(self, since):

@@ -14,6 +14,9 @@ WORK = Path("/run/faults")
 GATEWAY = "10.164.0.1"
 ADDRESSES = {"source": "10.164.0.11", "replica": "10.164.0.12", "witness": "10.164.0.13", "router": "10.164.0.14"}
 NAMES = {"source": "db1", "replica": "db2", "witness": "db3", "router": "app"}
+# A cluster without a witness has further replicas.
+ADDRESSES |= {"replica2": "10.164.0.13", "replica3": "10.164.0.15", "replica4": "10.164.0.16"}
+NAMES |= {"replica2": "db3", "replica3": "db4", "replica4": "db5"}
 ENVIRONMENT = {"PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"}
 INTERRUPTS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 NEW_MOUNTS, NEW_PIDS, NEW_NETWORK, PR_SET_PDEATHSIG = 0x20000, 0x20000000, 0x40000000, 1
@@ -28,7 +31,7 @@ def shell(script, prefix=()):
     return done.stdout
 
 
-def wait_for(what, condition, seconds=180):
+def wait_for(what, condition, seconds=180, pause=0.3):
     deadline, error = time.monotonic() + seconds, None
     while time.monotonic() < deadline:
         try:
@@ -36,7 +39,7 @@ def wait_for(what, condition, seconds=180):
                 return result
         except Exception as raised:
             error = raised
-        time.sleep(0.3)
+        time.sleep(pause)
     raise TimeoutError(f"waited {seconds} s for {what}; last error: {error}")
 
 

@@ -7,6 +7,8 @@ use crate::support::environment::cache;
 use crate::support::playground::PLIMSOLL;
 use crate::support::{Context, Result, ensure, privileges, random};
 
+const RUNNER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/faults");
+
 /// The source must stay in the first case and be replaced in the second, so one cluster serves both.
 #[test]
 fn a_sample_holds_at_the_source() -> Result<()> {
@@ -28,29 +30,61 @@ fn hosts_are_lost_in_turn_on_postgresql() -> Result<()> {
     run_sequence("postgresql", "hosts", 2)
 }
 
+#[test]
+fn nothing_is_lost_on_mariadb() -> Result<()> {
+    run_sequence("mariadb", "faults/3-servers", 6)
+}
+
+#[test]
+fn nothing_is_lost_with_five_servers_on_mariadb() -> Result<()> {
+    run_sequence("mariadb", "faults/5-servers", 6)
+}
+
+#[test]
+fn nothing_is_lost_on_mysql() -> Result<()> {
+    run_sequence("mysql", "faults/3-servers", 6)
+}
+
+#[test]
+fn the_oracles_find_planted_errors() -> Result<()> {
+    succeed(python()?.args(["-m", "unittest"]).current_dir(RUNNER)).map(drop)
+}
+
 fn run(cases: &[&str]) -> Result<()> {
     run_with(&["--engine=mariadb".to_owned()], cases)
 }
 
 fn run_sequence(engine: &str, name: &str, steps: u32) -> Result<()> {
     let seed = random::seed(name);
-    let options = [format!("--engine={engine}"), format!("--steps={steps}"), format!("--seed={seed}")];
+    let options =
+        [format!("--engine={engine}"), format!("--steps={steps}"), format!("--seed={seed}")];
     run_with(&options, &[name])
 }
 
 fn run_with(options: &[String], cases: &[&str]) -> Result<()> {
     privileges::require_loop_devices()?;
-    let cache = cache()?;
-    let mut matrix = Command::new(cache.join("applications/bin/python"));
-    matrix.args(["-B", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/faults"), PLIMSOLL]);
+    let mut matrix = python()?;
+    matrix.args([RUNNER, PLIMSOLL]);
     matrix.args(["--logs", concat!(env!("CARGO_TARGET_TMPDIR"), "/faults")]);
-    matrix.args(options).args(["--generous", "--servers"]).arg(&cache);
+    matrix.args(options).args(["--generous", "--servers"]).arg(cache()?);
     matrix.arg(format!("--filter=^({})$", cases.join("|")));
-    let done = matrix.output().context("cannot start Python; run `cargo xtask servers`")?;
-    let printed = String::from_utf8_lossy(&done.stdout);
-    ensure!(done.status.success(), "{printed}{}", String::from_utf8_lossy(&done.stderr));
+    let printed = succeed(&mut matrix)?;
     for case in cases {
         ensure!(printed.contains(case), "{case} did not run: {printed}");
     }
     Ok(())
+}
+
+fn python() -> Result<Command> {
+    let mut python = Command::new(cache()?.join("applications/bin/python"));
+    python.arg("-B");
+    Ok(python)
+}
+
+/// Returns the standard output.
+fn succeed(python: &mut Command) -> Result<String> {
+    let done = python.output().context("cannot start Python; run `cargo xtask servers`")?;
+    let printed = String::from_utf8_lossy(&done.stdout).into_owned();
+    ensure!(done.status.success(), "{printed}{}", String::from_utf8_lossy(&done.stderr));
+    Ok(printed)
 }

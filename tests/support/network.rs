@@ -1,5 +1,5 @@
 //! Hosts of their own for the processes of a cluster, and the cables between them: each host is a network namespace
-//! with one device, whose packets come here and go on to where they belong. Unless the cable is cut, slow or bad.
+//! with one device, whose packets come here and go on to where they belong. Unless the cable is cut.
 //!
 //! Real TCP end to end: what is lost is sent again by the kernels, and nobody is told that a host is gone. The tests
 //! themselves are connected too, and always well. Needs root.
@@ -13,17 +13,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use rand::RngExt;
 use tokio::io::unix::AsyncFd;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 use super::playground::end_with_this_thread;
 use super::wait;
 
-/// What a slow cable adds, each way.
-const LATE: Duration = Duration::from_millis(100);
 /// As long as a packet may be.
 const PACKET_MAX: usize = 65_000;
 /// The tests' own place among the hosts, and the end of their address.
@@ -37,20 +32,6 @@ const TO: usize = 19;
 pub enum Cable {
     Whole,
     Cut,
-    /// Each comes later.
-    Slow,
-    /// So many of a hundred are lost.
-    Loses(u8),
-}
-
-/// Which packets of a host it is about.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Way {
-    Both,
-    /// What it sends.
-    Out,
-    /// What is sent to it.
-    In,
 }
 
 /// Hosts at `127.77.N.1` and so on.
@@ -72,7 +53,6 @@ struct Switch {
     devices: Vec<AsyncFd<File>>,
     /// From, to.
     cables: Mutex<Vec<Vec<Cable>>>,
-    late: UnboundedSender<(Instant, usize, Vec<u8>)>,
 }
 
 impl Network {
@@ -88,15 +68,12 @@ impl Network {
         }
         let cables = Mutex::new(vec![vec![Cable::Whole; devices.len()]; devices.len()]);
         let devices = devices.into_iter().map(watched).collect::<Result<_>>()?;
-        let (late, delayed) = unbounded_channel();
-        let switch = Arc::new(Switch { devices, cables, late });
+        let switch = Arc::new(Switch { devices, cables });
         let mut forwarding = JoinSet::new();
         for from in 0..switch.devices.len() {
             let switch = switch.clone();
             forwarding.spawn(async move { switch.forward(from).await });
         }
-        let slowly = switch.clone();
-        forwarding.spawn(async move { slowly.forward_late(delayed).await });
         Ok(Network { _forwarding: forwarding, number, hosts, switch })
     }
 
@@ -135,19 +112,13 @@ impl Network {
         Ok(command)
     }
 
-    /// Changes the cables between these hosts and all others but the tests.
-    pub fn between(&self, inside: &[&str], way: Way, cable: Cable) {
-        let is_inside =
-            |place: usize| place != TESTS && inside.contains(&self.hosts[place - 1].name.as_str());
+    /// Changes the cables between this host and all others but the tests.
+    pub fn set_cables(&self, name: &str, cable: Cable) {
+        let own = 1 + self.hosts.iter().position(|host| host.name == name).expect("a host");
         let mut cables = self.switch.cables.lock().unwrap_or_else(PoisonError::into_inner);
-        for (from, row) in cables.iter_mut().enumerate() {
-            for (to, it) in row.iter_mut().enumerate() {
-                let out = is_inside(from) && !is_inside(to) && way != Way::In;
-                let into = is_inside(to) && !is_inside(from) && way != Way::Out;
-                if from != TESTS && to != TESTS && (out || into) {
-                    *it = cable;
-                }
-            }
+        for other in (1..=self.hosts.len()).filter(|other| *other != own) {
+            cables[own][other] = cable;
+            cables[other][own] = cable;
         }
     }
 
@@ -164,12 +135,6 @@ impl Network {
     pub fn mend(&self) {
         let mut cables = self.switch.cables.lock().unwrap_or_else(PoisonError::into_inner);
         cables.iter_mut().flatten().for_each(|cable| *cable = Cable::Whole);
-    }
-
-    /// Ends every connection of a host, as a firewall that forgets them does.
-    pub async fn reset(&self, name: &str) -> Result<()> {
-        let host = self.hosts.iter().find(|host| host.name == name).context("no such host")?;
-        host.run("ss --kill state established > /dev/null").await
     }
 }
 
@@ -236,20 +201,9 @@ impl Switch {
                 continue;
             }
             let cable = self.cables.lock().unwrap_or_else(PoisonError::into_inner)[from][to];
-            match cable {
-                Cable::Cut => {}
-                Cable::Loses(percent) if rand::rng().random_range(0..100) < percent => {}
-                Cable::Slow => drop(self.late.send((Instant::now() + LATE, to, packet.to_vec()))),
-                Cable::Whole | Cable::Loses(_) => self.deliver(to, packet),
+            if cable == Cable::Whole {
+                self.deliver(to, packet);
             }
-        }
-    }
-
-    /// All are late by the same time, so they stay in order.
-    async fn forward_late(&self, mut late: UnboundedReceiver<(Instant, usize, Vec<u8>)>) {
-        while let Some((due, to, packet)) = late.recv().await {
-            tokio::time::sleep_until(due).await;
-            self.deliver(to, &packet);
         }
     }
 

@@ -73,8 +73,9 @@ pub fn run(args: &Args) -> Result<()> {
     if args.postgres {
         return plan(args, "postgres::random::", ("PLIMSOLL_TEST_KILLS", 100), &[], "2");
     }
+    // Each flavor has a cluster of each size.
+    faults::run_sequences("faults", args.faults.div_ceil(4), args.seed)?;
     // One cluster at a time for the actions, whose write stalls are limited.
-    plan(args, "chaos::nothing_is_lost", ("PLIMSOLL_TEST_FAULTS", args.faults), &[], "2")?;
     plan(args, "chaos::operator::", ("PLIMSOLL_TEST_ACTIONS", args.actions), &[], "1")
 }
 

@@ -1,11 +1,6 @@
-//! Whatever happens to processes, cables and disks, nothing that was acknowledged is lost, doubled or torn, and writes
-//! come back: clients write and read through the router meanwhile, and check everything at the end.
+//! Operator actions under load, an aging cluster, and directed network faults. Random faults are in `tests/faults/`.
 //!
-//! `PLIMSOLL_TEST_FAULTS=200` has so many faults on both flavors together, on clusters of three and of five members
-//! (`cargo xtask chaos`). A seed, which is printed, gives the same ones again.
-//!
-//! `plan` says what happens, `faults` does it, through `support/network.rs` where it is about cables; `bank` and `lists`
-//! are clients with their own checks, beside the ledger that other tests have, too.
+//! `bank` and `lists` are clients with their own checks, beside the ledger that other tests have too.
 
 mod dns;
 mod former_source;
@@ -13,135 +8,31 @@ mod router_cut_off;
 mod source_cut_off;
 mod aging;
 mod bank;
-mod faults;
 mod lists;
 mod operator;
-mod plan;
 mod session;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use self::faults::Site;
-use self::plan::Fault;
 use self::session::Session;
-use crate::servers::router::changes::as_an_application;
-use crate::support::environment::{self, FAULTS};
 use crate::support::ledger::Ledger;
-use crate::support::network::Network;
 use crate::support::operator::subcommand;
 use crate::support::playground::Server;
-use crate::support::random::{self, Choices};
-use crate::support::{
-    Context, Flavor, Playground, Result, bail, compare, ensure, http, run_within, sql, verify, wait,
-};
+use crate::support::random::Choices;
+use crate::support::{Context, Playground, Result, bail, compare, ensure, http, sql, verify, wait};
 
-/// How many faults on both flavors, by default.
-const FEW: usize = 12;
-/// From here on each flavor has a cluster of each size.
-const MANY: usize = 40;
 /// A run's longest, in full size on a slow machine.
 const WITHIN: Duration = Duration::from_secs(4 * 60 * 60);
 /// Writes must go on within this, and everybody must be back.
 const SOON: Duration = Duration::from_secs(90);
 /// Of each kind.
 const CLIENTS: u32 = 3;
-/// In a short run, clients work at full speed for this long after a fault or an action begins. In a long run they
-/// always do.
+/// In a short run, clients work at full speed for this long after an action begins. In a long run they always do.
 const RACE: Duration = Duration::from_millis(500);
-
-#[test]
-fn nothing_is_lost_on_mariadb() {
-    run_within(WITHIN, Flavor::Mariadb, nothing_is_lost);
-}
-
-#[test]
-fn nothing_is_lost_on_mysql_long() {
-    run_within(WITHIN, Flavor::Mysql, nothing_is_lost);
-}
-
-async fn nothing_is_lost(flavor: Flavor) -> Result<()> {
-    let wanted = environment::number::<usize>(FAULTS);
-    let wanted = wanted.unwrap_or(FEW).div_ceil(2);
-    let seed = random::seed(&format!("chaos on {flavor}"));
-    let sizes: &[usize] = match flavor {
-        _ if wanted >= MANY / 2 => &[3, 5],
-        // Its servers are the smaller ones.
-        Flavor::Mariadb => &[5],
-        Flavor::Mysql => &[3],
-    };
-    for members in sizes {
-        let survived = survive(flavor, *members, wanted.div_ceil(sizes.len()), seed).await;
-        survived.with_context(|| format!("{members} members, PLIMSOLL_TEST_SEED={seed}"))?;
-    }
-    Ok(())
-}
-
-/// One cluster, and what happens to it.
-async fn survive(flavor: Flavor, members: usize, count: usize, seed: u64) -> Result<()> {
-    let mut random = Choices::from_seed(seed.wrapping_add(members as u64));
-    let mut plan = plan::plan(&mut random, count);
-    if std::env::var_os(FAULTS).is_none() {
-        // Beside other tests, one thing at a time: several at once may need longer than anybody waits here.
-        plan.iter_mut().for_each(|fault| fault.rested = true);
-    }
-    let mut site = start(flavor, members).await?;
-    let clients = Clients::start(&site.play, &mut random).await?;
-    let _long_run = std::env::var_os(FAULTS).map(|_| clients.ledger.full_speed());
-    clients.ledger.grows(50, SOON).await.context("before the first fault")?;
-    let began = Instant::now();
-    for (number, fault) in (1..).zip(&plan) {
-        println!("{flavor} {members}, {:.0?}: fault {number}: {fault}", began.elapsed());
-        let done = happens(&mut site, &clients.ledger, fault).await;
-        done.with_context(|| format!("fault {number}, {fault}"))?;
-    }
-    whole(&site.play).await?;
-    clients.ledger.grows(50, SOON).await.context("after the last fault")?;
-    clients.check(&site.play).await?;
-    site.end().await
-}
-
-async fn start(flavor: Flavor, members: usize) -> Result<Site> {
-    let replicas = (members - 1).to_string();
-    let arguments = ["--promote", "auto", "--routers", "1", "--coordinators", "2"];
-    let mut arguments: Vec<String> = arguments.map(str::to_owned).to_vec();
-    arguments.extend(
-        ["--replicas", &replicas, "--agent-option", "segment = \"8MiB\""].map(str::to_owned),
-    );
-    let mut hosts: Vec<String> = (1..=members).map(|number| format!("s{number}")).collect();
-    let others = ["coordinator-1", "coordinator-2", "etcd-1", "etcd-2", "etcd-3", "router-1"];
-    hosts.extend(others.map(str::to_owned));
-    let network = Network::start(&hosts).await?;
-    arguments.extend(network.arguments());
-    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let play = Playground::start_in_own_mounts(flavor, &arguments).await?;
-    as_an_application(&play.source()?, flavor).await?;
-    Ok(Site { play, network, disks: BTreeSet::new() })
-}
-
-/// One fault, from before it to after it.
-async fn happens(site: &mut Site, ledger: &Ledger, fault: &Fault) -> Result<()> {
-    if fault.rested {
-        whole(&site.play).await?;
-    }
-    let load = ledger.full_speed();
-    tokio::time::sleep(RACE / 3).await;
-    let struck = Instant::now();
-    let damage = faults::strike(site, fault).await?;
-    tokio::time::sleep(fault.long.min(RACE)).await;
-    drop(load);
-    tokio::time::sleep(fault.long.saturating_sub(RACE)).await;
-    if fault.rested && fault.is_survived() {
-        ledger.grows(1, SOON).await.context("before it is over")?;
-        println!("  writes go on after {:.1?}", struck.elapsed());
-    }
-    faults::heal(site, damage).await?;
-    ledger.grows(20, SOON).await.context("when it is over")
-}
 
 /// Returns when every server is there and has its part.
 async fn whole(play: &Playground) -> Result<()> {
@@ -177,9 +68,8 @@ struct Clients {
 impl Clients {
     async fn start(play: &Playground, random: &mut Choices) -> Result<Clients> {
         let (router, source) = (play.router()?, play.source()?);
-        let filler = "CREATE TABLE lists.filler (id INT PRIMARY KEY, b MEDIUMBLOB)";
         let tables = bank::tables();
-        let tables = tables.iter().map(String::as_str).chain(lists::TABLES).chain([filler]);
+        let tables = tables.iter().map(String::as_str).chain(lists::TABLES);
         sql::run(&source, &tables.collect::<Vec<_>>()).await?;
         // The router takes clients as a server does.
         let at_router = Server {

@@ -11,7 +11,7 @@ use plimsoll::playground::{Installation, ServerFlavor, copy_template};
 use plimsoll_driver::{Signal, send};
 
 use crate::support::environment::server_directory;
-use crate::support::network::{Cable, Network, Way};
+use crate::support::network::{Cable, Network};
 use crate::support::playground::PLIMSOLL;
 use crate::support::{Context, Flavor, Result, ensure, footprint, sql, wait};
 
@@ -269,7 +269,7 @@ impl<'a> Host<'a> {
     }
 
     pub fn set_cable(&self, cable: Cable) {
-        self.network.between(&[self.name], Way::Both, cable);
+        self.network.set_cables(self.name, cable);
     }
 
     /// What `systemctl start plimsoll` runs.

@@ -25,12 +25,12 @@ const PRIVILEGES: [(&str, &[&str], &str); 4] = [
     (
         "mount a file system",
         &["--mount", "mount", "-t", "tmpfs", "none", "/mnt"],
-        "servers::(storage::(all_disks_)?full::|seed::binlog_room::|durability::power_loss::|chaos::dns::|chaos::nothing_is_lost)",
+        "servers::(storage::(all_disks_)?full::|seed::binlog_room::|durability::power_loss::|chaos::dns::)",
     ),
     (
         "make network namespaces",
         &["--net", "test", "-w", "/dev/net/tun"],
-        "servers::(chaos::(nothing_is_lost|former_source::|router_cut_off::)|setup::|external::cluster::|postgres::join::|postgres_source::(setup|procedures)::)",
+        "servers::(chaos::(former_source::|router_cut_off::)|setup::|external::cluster::|postgres::join::|postgres_source::(setup|procedures)::)",
     ),
     (
         "run programs as other users",
