@@ -15,6 +15,7 @@ import cases
 import checks
 import dns
 import host_losses
+import operator_actions
 import random_faults
 import sandbox
 import trial
@@ -54,6 +55,7 @@ def generate(engine, options):
     sequences = [("hosts", host_losses.script, cases.MEMBERS)]
     if engine.has_router:
         sequences += [(f"faults/{size}-servers", random_faults.script, ALL_SERVERS[:size]) for size in (3, 5)]
+        sequences += [("actions", operator_actions.script, ALL_SERVERS[:3])]
     return [Sequence(name, script, options.steps, options.seed, members) for name, script, members in sequences]
 
 

@@ -65,6 +65,7 @@ class MariaDB(Engine):
     settings = {"read_only": 1, "tx_read_only": 1}
     locks = {"global-lock": ["FLUSH TABLES WITH READ LOCK"], "table-lock": ["LOCK TABLES app.ledger READ"]}
     ledger, enter_application, crash_signal = "app.ledger", "USE app", SIGKILL
+    backup_lock = ["BACKUP STAGE START", "BACKUP STAGE BLOCK_COMMIT"]
     grants = []
     unlock = []
     move_binlog = "sed -i s,^log_bin=,log_bin=/var/lib/binlog/, /etc/mysql/my.cnf"
@@ -126,6 +127,7 @@ class MySQL(MariaDB):
     initialize = f"{server} --initialize-insecure"
     options = [f"basedir={root}/usr", f"plugin_dir={root}/usr/lib/mysql/plugin", "secure_file_priv=NULL", "mysqlx=OFF"]
     options += ["innodb_redo_log_capacity=32M"]
+    backup_lock = ["LOCK INSTANCE FOR BACKUP"]
     grants = ["GRANT XA_RECOVER_ADMIN ON *.* TO app"]
     unlock = ["SET GLOBAL super_read_only = 0"]
     settings = {"read_only": 1, "transaction_read_only": 1, "offline_mode": 1, "super_read_only": 1}

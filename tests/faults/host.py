@@ -13,6 +13,7 @@ from sandbox import ADDRESSES, ENVIRONMENT, GATEWAY, NAMES, WORK, shell, wait_fo
 DISKS = {"data-disk": "/var/lib/server", "log-disk": "/var/lib/plimsoll", "binlog-disk": "/var/lib/binlog"}
 COMMAND_LINES = {
     "server": r"(\S*/)?(mariadbd|postgres)\b|\S*/ld-linux.*/mysqld ",
+    "up": r"\S+ up ",
     "agent": r"\S+ agent ",
     "coordinator": r"\S+ coordinator ",
     "router": r"\S+ router ",

@@ -79,3 +79,14 @@ def violations(where, found, acknowledged, attempted):
         yield f"data: {where} has {twice[0]} twice"
     if unknown := set(found) - attempted:
         yield f"data: {where} has {min(unknown)}, which no client has committed"
+
+
+def turns(commits):
+    """No server commits again after another one has. Commits that overlap in time have no order."""
+    ordered = []
+    for commit in sorted(commits, key=lambda commit: commit.returned):
+        if not ordered or commit.sent > ordered[-1].returned:
+            ordered.append(commit)
+    servers = [name for name, _ in itertools.groupby(commit.host for commit in ordered)]
+    if len(set(servers)) < len(servers):
+        yield f"source: servers committed in turns: {servers[:10]}"

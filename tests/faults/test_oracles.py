@@ -5,6 +5,7 @@ import unittest
 from types import SimpleNamespace
 
 from bank import ACCOUNTS, OPENING, Bank, Transfer
+from ledger import Commit, turns
 from lists import Append, Lists
 from sequence import Run
 
@@ -47,6 +48,12 @@ class Oracles(unittest.TestCase):
         ]:
             lists.reads = [(7, read) for read in reads]
             self.finds(words, lists.violations("db1", {7: items}))
+
+    def test_turns(self):
+        switchover = [Commit(1, "db1", 0, 1), Commit(2, "db2", 4, 5)]
+        self.finds("nothing", turns(switchover))
+        self.finds("nothing", turns([*switchover, Commit(3, "db1", 2, 6)]))
+        self.finds("in turns", turns([*switchover, Commit(3, "db1", 6, 7)]))
 
     def test_a_seed_gives_the_same_order_and_each_kind_its_turn(self):
         def draw(seed):

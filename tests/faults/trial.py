@@ -22,9 +22,10 @@ class Limits(NamedTuple):
     client: int = 8  # The clients' timeout.
     recovery: int = 120  # Until every member is back, with no operator.
     step: int = 90  # Any wait of a sequence.
+    stall: int = 5  # Writes pause for no longer during an operator's action.
 
 
-GENEROUS = Limits(status=60, resume=120, gradual=240, hold=12, commit=5, client=15, recovery=240, step=240)
+GENEROUS = Limits(status=60, resume=120, gradual=240, hold=12, commit=5, client=15, recovery=240, step=240, stall=90)
 
 
 def watch(seen, start, hold, limit, needs_writes):

@@ -8,6 +8,8 @@ use crate::support::playground::PLIMSOLL;
 use crate::support::{Context, Result, ensure, privileges, random};
 
 const RUNNER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/faults");
+/// One of each kind.
+const ACTIONS: u32 = 11;
 
 /// The source must stay in the first case and be replaced in the second, so one cluster serves both.
 #[test]
@@ -36,13 +38,23 @@ fn nothing_is_lost_on_mariadb() -> Result<()> {
 }
 
 #[test]
-fn nothing_is_lost_with_five_servers_on_mariadb() -> Result<()> {
+fn nothing_is_lost_with_five_servers_on_mariadb_long() -> Result<()> {
     run_sequence("mariadb", "faults/5-servers", 6)
 }
 
 #[test]
-fn nothing_is_lost_on_mysql() -> Result<()> {
+fn nothing_is_lost_on_mysql_long() -> Result<()> {
     run_sequence("mysql", "faults/3-servers", 6)
+}
+
+#[test]
+fn no_action_harms_mariadb_long() -> Result<()> {
+    run_sequence("mariadb", "actions", ACTIONS)
+}
+
+#[test]
+fn no_action_harms_mysql_long() -> Result<()> {
+    run_sequence("mysql", "actions", ACTIONS)
 }
 
 #[test]

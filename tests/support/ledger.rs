@@ -108,11 +108,6 @@ impl Ledger {
         fault.await
     }
 
-    /// For other clients that are to speed up and slow down with these.
-    pub fn pace(&self) -> Pace {
-        self.pace.clone()
-    }
-
     /// Returns when `more` further writes have been acknowledged.
     pub async fn grows(&self, more: u64, within: Duration) -> Result<()> {
         let target = self.acknowledged() + more;

@@ -18,7 +18,7 @@ pub struct Args {
     /// Faults on both flavors together, with three members and with five. Needs root. 0 leaves them out.
     #[arg(long, default_value_t = 200)]
     faults: usize,
-    /// Operator actions (reboots, purges, backups, release...) on both flavors together. 0 leaves them out.
+    /// Operator actions (reboots, purges, backups, release...) on both flavors together. Needs root. 0 leaves them out.
     #[arg(long, default_value_t = 300)]
     actions: usize,
     /// Instead, run random writes and DDL into a PostgreSQL replica, with 100 kills of its agent, PostgreSQL and the
@@ -75,8 +75,7 @@ pub fn run(args: &Args) -> Result<()> {
     }
     // Each flavor has a cluster of each size.
     faults::run_sequences("faults", args.faults.div_ceil(4), args.seed)?;
-    // One cluster at a time for the actions, whose write stalls are limited.
-    plan(args, "chaos::operator::", ("PLIMSOLL_TEST_ACTIONS", args.actions), &[], "1")
+    faults::run_sequences("actions", args.actions.div_ceil(2), args.seed)
 }
 
 fn on_postgres(args: &Args) -> Result<()> {
