@@ -240,8 +240,8 @@ impl AckTask {
                     None => state.in_epoch.peers.remove(&member),
                 };
             }),
-            PeerEvent::Shortened(voter) => self.shared.change(|state| {
-                state.in_epoch.shortened.insert(voter);
+            PeerEvent::Shortened(epoch, voter) => self.shared.change(|state| {
+                state.in_epoch.shortened.insert((epoch, voter));
             }),
             PeerEvent::Damaged { member, trouble } => {
                 self.shared.damage_met();

@@ -135,7 +135,7 @@ pub(crate) struct EpochState {
     pub peers: BTreeMap<MemberName, String>,
     /// The logs that have lost records (I16).
     #[serde(skip)]
-    pub shortened: BTreeSet<Voter>,
+    pub shortened: BTreeSet<(wal::Epoch, Voter)>,
     /// Source only: the server answers but commits nothing, despite a quorum.
     pub stuck: bool,
     /// Present once the server takes writes.

@@ -84,8 +84,8 @@ pub enum Event {
     AsksFinalize { asker: Asker },
     /// The last point that each log reports as committed and matched (I16).
     Reached(Vec<(Voter, LogPoint)>),
-    /// The logs that a source has found to lack records that they had reported (I16).
-    Shortened(Vec<Voter>),
+    /// The logs that the source of an epoch has found to lack records that they had reported (I16).
+    Shortened(Vec<(wal::Epoch, Voter)>),
     /// This member reports that it follows, or is, this shipper.
     Follows(MemberName, Shipper),
     /// The source has failed, and the server of `to` was chosen as its successor.
@@ -217,7 +217,7 @@ impl Engine {
             Event::AsksConsumer { asker, ask, now } => self.consumer(asker, ask, now),
             Event::AsksFinalize { asker } => self.finalize(asker),
             Event::Reached(points) => self.reached(points),
-            Event::Shortened(voters) => self.shortened(&voters),
+            Event::Shortened(found) => self.shortened(&found),
             Event::Follows(member, shipper) => self.follows(&member, shipper),
             Event::Succeeds { to, now } => self.succeed(to, now),
             Event::AsksSwitchover { asker, to, now } => self.switch(asker, to, now),

@@ -3,7 +3,7 @@
 use plimsoll_node::cluster::{MemberName, QuorumConfig, Shipper, Voter};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_replication::report::{Knowledge, Registration, Reply};
-use wal::LogPoint;
+use wal::{Epoch, LogPoint};
 
 use super::{Asker, Command, Engine, refusal, refused};
 
@@ -120,10 +120,11 @@ impl Engine {
         !whole && self.exclude(voter)
     }
 
-    /// Excludes the logs that a source has found shortened.
-    pub(super) fn shortened(&mut self, voters: &[Voter]) -> Vec<Command> {
-        let mut changed = false;
-        for voter in voters {
+    /// Excludes the logs that the current source has found shortened. A deposed one also misses the uncommitted records
+    /// that its successor has truncated (I13).
+    pub(super) fn shortened(&mut self, found: &[(Epoch, Voter)]) -> Vec<Command> {
+        let (current, mut changed) = (self.state.epoch(), false);
+        for (_, voter) in found.iter().filter(|(epoch, _)| Some(*epoch) == current) {
             changed |= self.exclude(voter);
         }
         if changed { vec![self.save(), Command::Publish] } else { Vec::new() }

@@ -287,7 +287,7 @@ impl Reports {
     }
 
     /// The logs that a source has found shortened (I16).
-    pub fn shortened(&self) -> Vec<Voter> {
+    pub fn shortened(&self) -> Vec<(wal::Epoch, Voter)> {
         self.members.values().flat_map(|entry| entry.report.shortened.clone()).collect()
     }
 

@@ -5,7 +5,7 @@ use plimsoll_node::config::Promotion;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::wire::UPGRADE_STEP;
 use serde::{Deserialize, Serialize};
-use wal::LogPoint;
+use wal::{Epoch, LogPoint};
 
 use super::details::{
     Applying, BinlogServer, CommitTotals, Commits, Drift, Flushing, PostgresServer, Probe,
@@ -69,9 +69,9 @@ pub struct Report {
     /// The members whose agents it cannot connect to.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unreachable: Vec<MemberName>,
-    /// At the source: the logs that came back without records that they had reported in this epoch (I16).
+    /// At the source: the logs that came back without records that they had reported (I16), and the epoch that found them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub shortened: Vec<Voter>,
+    pub shortened: Vec<(Epoch, Voter)>,
     /// At the source: the mark that `plimsoll release` left on its server.
     pub released: Option<String>,
     /// At the source: the agent keeps failing to start an epoch, for a cause on its own host.

@@ -55,7 +55,7 @@ pub enum PeerEvent {
     },
     /// The member's log lacks records that it has reported (I16). The coordinator must be told: it stores each log's
     /// position only once a second, and not while it is down.
-    Shortened(Voter),
+    Shortened(wal::Epoch, Voter),
     /// The local log is corrupt at records that the member needs. The sender retries after the repair.
     Damaged { member: MemberName, trouble: String },
     /// This agent's own log cannot be read: the epoch is over.
@@ -260,7 +260,7 @@ impl Sender<'_> {
         let voter = member_log.voter.clone();
         let reason = adopt::NotCounted::Shortened { member: voter.member.clone(), reached };
         *self.reached = Some(Reached { voter: voter.clone(), point: reached, lost: true });
-        self.emit(PeerEvent::Shortened(voter)).await;
+        self.emit(PeerEvent::Shortened(self.context.grant.shipper.epoch, voter)).await;
         Ok(Some(reason.to_string()))
     }
 

@@ -27,6 +27,17 @@ fn a_new_log_votes_in_its_current_failure_domain() {
 }
 
 #[test]
+fn only_the_current_source_can_report_a_shortened_log() {
+    let mut rig = Rig::three();
+    let [deposed, current] = [(); 2].map(|()| rig.granted(0, 1).shipper.epoch);
+    let mut report = |epoch| described(&rig.handle(Event::Shortened(vec![(epoch, voter(1, 1))])));
+    assert_eq!(report(deposed), [""; 0]);
+    assert_eq!(report(current), ["save", "publish"]);
+    assert_eq!(report(current), [""; 0]);
+    assert!(matches!(rig.voter_status(1), VoterStatus::Excluded { .. }));
+}
+
+#[test]
 fn a_shortened_log_never_counts_again() {
     let mut rig = Rig::three();
     rig.granted(0, 1);
