@@ -82,24 +82,13 @@ pub struct ReadOptions {
     pub level: Option<Level>,
     /// A token's text as the client gave it. `Fleet::check` validates it.
     pub after: Option<String>,
+    /// Untrusted text from an application's client, which must cause no error. Never beside `after`.
+    pub request_token: Option<String>,
     /// How long a read may wait for a server that is fresh enough.
     pub max_wait: Option<Duration>,
 }
 
-/// Marks a `request_token` in [`ReadOptions::after`], because the released struct cannot get another field.
-const REQUEST: &str = "request ";
-
 impl ReadOptions {
-    /// The value of `request_token`: untrusted text from an application's client, which must cause no error.
-    pub(crate) fn request_token(&self) -> Option<&str> {
-        self.after.as_deref()?.strip_prefix(REQUEST)
-    }
-
-    /// The value of `after`.
-    pub(crate) fn own_token(&self) -> Option<&str> {
-        self.after.as_deref().filter(|text| !text.starts_with(REQUEST))
-    }
-
     /// Parses `consistency=bounded=500ms after=TOKEN max_wait=200ms`: any of them, in any order, separated by white
     /// space. An unknown or repeated option is an error.
     pub fn parse(text: &str) -> Result<ReadOptions, BadReadOptions> {
@@ -114,30 +103,31 @@ impl ReadOptions {
 
     /// Fills unset options from `wider`, such as a statement's from its session's.
     pub fn or(self, wider: ReadOptions) -> ReadOptions {
-        let max_wait = self.max_wait.or(wider.max_wait);
-        let has_request = self.request_token().or(wider.request_token()).is_some();
-        match self.own_token().or(wider.own_token()).filter(|_| has_request) {
-            // There is room for one token. A strong read covers both.
-            Some(own) => {
-                ReadOptions { level: Some(Level::Strong), after: Some(own.to_owned()), max_wait }
-            }
-            None => ReadOptions {
-                level: self.level.or(wider.level),
-                after: self.after.or(wider.after),
-                max_wait,
-            },
+        let (mut level, after) = (self.level.or(wider.level), self.after.or(wider.after));
+        let mut request_token = self.request_token.or(wider.request_token);
+        if request_token.take_if(|_| after.is_some()).is_some() {
+            // A strong read covers both tokens.
+            level = Some(Level::Strong);
         }
+        ReadOptions { level, after, request_token, max_wait: self.max_wait.or(wider.max_wait) }
+    }
+
+    /// As [`ReadOptions::add`], for a session.
+    pub fn set(&mut self, name: &str, value: &str) -> Result<(), BadReadOptions> {
+        self.add(name, value)?;
+        if self.request_token.is_some() { Err(BadReadOptions::NotForSession) } else { Ok(()) }
     }
 
     /// Sets one option: `consistency`, `after`, `request_token` or `max_wait`. Setting it twice is an error.
     pub fn add(&mut self, name: &str, value: &str) -> Result<(), BadReadOptions> {
         let again = match name {
             "consistency" => self.level.replace(value.parse()?).is_some(),
-            "after" if value.is_empty() || value.starts_with(REQUEST) => {
-                return Err(BadReadOptions::NoToken);
+            "after" if value.is_empty() => return Err(BadReadOptions::NoToken),
+            "after" | "request_token" if self.after.is_some() || self.request_token.is_some() => {
+                true
             }
-            "request_token" => self.after.replace([REQUEST, value].concat()).is_some(),
             "after" => self.after.replace(value.to_owned()).is_some(),
+            "request_token" => self.request_token.replace(value.to_owned()).is_some(),
             "max_wait" => {
                 let bad = |why| BadReadOptions::Duration { name: "max_wait", why };
                 self.max_wait.replace(duration(value).map_err(bad)?).is_some()
@@ -155,6 +145,8 @@ pub enum BadReadOptions {
         "{0:?} is not a consistency level; use strong, session, token, bounded=500ms or eventual"
     )]
     Level(String),
+    #[error("request_token applies to one statement; send it in a hint, or SET plimsoll_timestamp")]
+    NotForSession,
     #[error("{name}: {why}")]
     Duration {
         /// The option's name.
@@ -220,7 +212,10 @@ mod tests {
             ReadOptions::parse("  consistency=bounded=500ms\n after=aYB max_wait=2s ").unwrap();
         let level = Some(Level::Bounded(Duration::from_millis(500)));
         let max_wait = Some(Duration::from_secs(2));
-        assert_eq!(options, ReadOptions { level, after: Some("aYB".to_owned()), max_wait });
+        assert_eq!(
+            options,
+            ReadOptions { level, after: Some("aYB".to_owned()), request_token: None, max_wait }
+        );
         assert_eq!(options.level.unwrap().to_string(), "bounded=500ms");
     }
 
@@ -245,6 +240,12 @@ mod tests {
             let refused = ReadOptions::parse(text).expect_err(text);
             assert!(refused.to_string().len() > 10, "{text:?}: {refused}");
         }
+    }
+
+    #[test]
+    fn a_session_takes_no_request_token() {
+        let refused = ReadOptions::default().set("request_token", "aYB");
+        assert_eq!(refused, Err(BadReadOptions::NotForSession));
     }
 
     proptest! {

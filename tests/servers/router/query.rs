@@ -178,6 +178,7 @@ async fn refusals(router: &Router) -> Result<()> {
     ask("SELECT ?", json!([])).await?.refused(400, "PLM821")?;
     ask("SET autocommit = 0", json!([])).await?.refused(400, "PLM861")?;
     ask("/* plimsoll: consistency=fresh */ SELECT 1", json!([])).await?.refused(400, "PLM860")?;
+    ask("/* plimsoll: request_token=junk */ SELECT 1", json!([])).await?.ok()?;
     let token = [("Plimsoll-Timestamp", "aYB")];
     query(router, COUNT, json!([]), &token).await?.refused(400, "PLM820")?;
     post(router, "/v1/nothing", json!({}), &[]).await?.refused(404, "PLM821")?;

@@ -207,8 +207,8 @@ impl Assignments {
             };
             match name.as_str() {
                 TIMESTAMP if text.is_empty() => {}
-                TIMESTAMP => options.add("after", &text)?,
-                name => options.add(name.strip_prefix(PREFIX).unwrap_or(name), &text)?,
+                TIMESTAMP => options.set("after", &text)?,
+                name => options.set(name.strip_prefix(PREFIX).unwrap_or(name), &text)?,
             }
         }
         Ok(options)

@@ -94,7 +94,9 @@ impl Api {
 
     /// A server that is fresh enough for a read. A request has no session: its tokens say what it has seen.
     async fn reader(&self, options: &ReadOptions, deadline: Instant) -> Result<Reading, Error> {
-        let level = options.level.unwrap_or(Level::of(self.config.consistency));
+        // A strong read satisfies any `request_token`.
+        let level = options.request_token.as_ref().map(|_| Level::Strong).or(options.level);
+        let level = level.unwrap_or(Level::of(self.config.consistency));
         let (level, token) = self.fleet.level_and_token(level, options.after.as_deref())?;
         let required = Requirement::new(level, token)?;
         loop {

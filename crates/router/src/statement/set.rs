@@ -94,7 +94,7 @@ pub fn set(tokens: &mut Tokens<'_>, facts: &Facts) -> Result<Destination, BadRea
             let own = if own == TIMESTAMP { "after" } else { own };
             options
                 .get_or_insert_with(ReadOptions::default)
-                .add(own, &String::from_utf8_lossy(value))?;
+                .set(own, &String::from_utf8_lossy(value))?;
             continue;
         }
         match replayed_as(assignment) {

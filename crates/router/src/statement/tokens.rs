@@ -65,7 +65,7 @@ impl Hints {
             self.options = Some(match self.options.take() {
                 None => hint,
                 // Middleware puts its hint before a statement that may have its own.
-                Some(Ok(first)) if first.request_token().is_some() => hint.map(|own| own.or(first)),
+                Some(Ok(first)) if first.request_token.is_some() => hint.map(|own| own.or(first)),
                 Some(_) => Err(BadReadOptions::Twice("the hint".to_owned())),
             });
         }

@@ -266,7 +266,7 @@ impl Session {
     fn judge(&self, sql: &[u8], from_attributes: ReadOptions) -> Result<Verdict, Error> {
         let mut verdict = classify(sql, &self.facts)?;
         verdict.options = verdict.options.or(from_attributes);
-        if let Some(token) = verdict.options.own_token() {
+        if let Some(token) = &verdict.options.after {
             // A write waits for no token, but the token must still be valid for this cluster.
             self.shared.fleet.entry(token)?;
         }

@@ -126,7 +126,7 @@ impl Reads {
     ) -> Result<(Level, Option<Token>), Unserved> {
         let chosen = self.needs_latest.then_some(Level::Strong).or(options.level).or(self.level);
         let level = chosen.unwrap_or(self.default_level);
-        let Some(text) = options.request_token() else {
+        let Some(text) = options.request_token.as_deref() else {
             let (level, token) = fleet.level_and_token(level, options.after.as_deref())?;
             return Ok((level, later(self.given, token)));
         };
