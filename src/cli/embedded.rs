@@ -5,9 +5,11 @@
 
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use plimsoll_agent::OwnFeeds;
 use plimsoll_coordinator::{MemberStatus, Status};
 use plimsoll_node::config::Config;
 use tokio_util::sync::CancellationToken;
@@ -47,6 +49,8 @@ pub(super) struct Embedded {
     /// Advice to the user about a gap.
     past_gap: String,
     api: Api,
+    /// Those of the agent that has started first.
+    pub feeds: Arc<OnceLock<OwnFeeds>>,
     /// Sending a result ends the command.
     pub end: Sender<anyhow::Result<()>>,
     ended: Receiver<anyhow::Result<()>>,
@@ -78,10 +82,11 @@ impl Embedded {
                 end.send(Box::pin(coordinator.run(Renewals::never(), stop())).await)
             });
         }
+        let feeds = Arc::default();
         for config in agents.into_iter().flatten() {
-            let end = end.clone();
+            let (end, feeds) = (end.clone(), Arc::clone(&feeds));
             runtime.spawn(async move {
-                end.send(Box::pin(plimsoll_agent::run(config, Renewals::never(), stop())).await)
+                end.send(plimsoll_agent::run_with_feeds(config, Renewals::never(), stop(), feeds).await)
             });
         }
         let api = Api::new(CoordinatorAddress::of(state.config_file()))?;
@@ -90,6 +95,7 @@ impl Embedded {
             state,
             past_gap,
             api,
+            feeds,
             end,
             ended,
             alarms: Vec::new(),

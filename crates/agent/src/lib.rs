@@ -36,7 +36,7 @@ mod storage;
 mod tests;
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use anyhow::Context;
 use plimsoll_node::config::AgentConfig;
@@ -58,6 +58,8 @@ pub use engine::mysql::capture::gap::CAUSES as RESYNC_CAUSES;
 pub use engine::mysql::eligibility::findings::Verified;
 pub use engine::mysql::eligibility::inventory::Inventory;
 pub use engine::mysql::event_scheduler::scheduler_ran;
+pub use engine::mysql::feed::own::OwnFeeds;
+pub use engine::mysql::feed::request::Refused as FeedRefused;
 pub use engine::mysql::http::rewind::Rewind;
 pub use engine::mysql::http::rewind::RewindAnswer;
 pub use engine::mysql::rejoin::saved_tail::undecided_tail;
@@ -91,22 +93,26 @@ pub async fn run(
     renewals: Renewals,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
-    boxed(config, renewals, stop).await
+    run_with_feeds(config, renewals, stop, Arc::default()).await
 }
 
+/// As [`run`], and sets `feeds` once the member has started.
+///
 /// The box makes this crate compile the future. Otherwise every crate that awaits it compiles it again.
-fn boxed(
+pub fn run_with_feeds(
     config: AgentConfig,
     renewals: Renewals,
     stop: CancellationToken,
+    feeds: Arc<OnceLock<OwnFeeds>>,
 ) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>> {
-    Box::pin(run_member(config, renewals, stop))
+    Box::pin(run_member(config, renewals, stop, feeds))
 }
 
 async fn run_member(
     config: AgentConfig,
     renewals: Renewals,
     stop: CancellationToken,
+    feeds: Arc<OnceLock<OwnFeeds>>,
 ) -> anyhow::Result<()> {
     // The source may have to keep shipping after it was told to stop.
     let (told_to_stop, stop) = (stop, CancellationToken::new());
@@ -145,6 +151,7 @@ async fn run_member(
     );
     let engine = Engine::open(&parts, &stop)?;
     engine.start_tasks(&tasks, &stop).await?;
+    feeds.get_or_init(|| engine.own_feeds());
     let (routes, document) = engine::http::routes(&engine);
     tasks.spawn(http::server::serve(http, http_auth, routes, document, stop.clone()));
     tasks.spawn(peers::listener::serve(

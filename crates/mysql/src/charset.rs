@@ -160,6 +160,11 @@ impl Charset {
         matches!(self.0, "utf8mb4" | "utf8mb3")
     }
 
+    /// ASCII text has the same bytes in it.
+    pub(crate) fn extends_ascii(self) -> bool {
+        !matches!(self.0, BINARY | "swe7" | "ucs2" | "utf16" | "utf16le" | "utf32")
+    }
+
     /// Decodes `bytes` exactly. `None` if they are invalid, or this character set is not converted here.
     pub fn text(self, bytes: &[u8]) -> Option<String> {
         match self.0 {

@@ -7,7 +7,8 @@ use serde::de::IgnoredAny;
 use wal::{BinlogPosition, Gtid, Lsn, Timestamp, Transaction, TransactionClass};
 
 use crate::binlog::*;
-use crate::changes::{Changes, Dialect, Envelope, json};
+use crate::changes::line::{Opening, RowFormat};
+use crate::changes::{Change, Changes, Dialect, Envelope, json};
 
 /// The most that a compressed event may become here.
 const EXPANDED_MAX: u64 = 1 << 20;
@@ -153,7 +154,7 @@ pub fn rows(bytes: &[u8]) {
     encode_rows(&events);
 }
 
-/// Encodes the rows as the change feed does, and checks that every line is JSON.
+/// Encodes the rows as the change feed does, and checks that every line is JSON with the values that serde gives.
 fn encode_rows(events: &[Event]) {
     let expanded = events.iter().filter_map(|event| {
         let event = expand_compressed(event, Checksum::None, EXPANDED_MAX).ok()?;
@@ -174,10 +175,17 @@ fn encode_rows(events: &[Event]) {
         let Ok(changes) = Changes::of(&transaction, dialect) else { continue };
         let timestamp = Timestamp::from_bits(1 << 8).expect("is not 0");
         let envelope = Envelope::new(String::new(), Lsn::FIRST, timestamp, &transaction);
-        for line in
-            envelope.lines(changes.convert_charsets(mariadb), |_| true).map_while(Result::ok)
-        {
+        for change in changes.convert_charsets(mariadb).map_while(Result::ok) {
+            let Change::Row(row) = change else { continue };
+            let mut line = Vec::new();
+            let written = Opening::new(&envelope).write((0, true), row.operation.name(), &mut line).and_then(|()| {
+                RowFormat::new(&row.table).write(row.before.as_ref(), row.after.as_ref(), &mut line)
+            });
+            written.expect("memory is written to");
+            let line = String::from_utf8(line).expect("a line is UTF-8") + "}";
             serde_json::from_str::<IgnoredAny>(&line).expect("a line is JSON");
+            let [before, after] = [&row.before, &row.after].map(|it| serde_json::to_string(it).expect("plain data"));
+            assert!(line.contains(&format!("\"before\":{before},\"after\":{after}")), "{line}");
         }
     }
 }

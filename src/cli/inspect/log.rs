@@ -27,6 +27,7 @@ use wal::{BinlogPosition, Find, Gtid, LogReader, Lsn, Timestamp};
 
 use self::rows::{PrintOptions, Printer};
 use crate::explain::{Code, Coded};
+use crate::feed::Committed;
 use crate::terminal::output::note;
 use crate::wall_clock::Time;
 
@@ -58,10 +59,8 @@ enum Verb {
         /// Print only the record headers, without row changes.
         #[arg(long)]
         heads: bool,
-        /// Print text in sjis, gbk, cp1251 and other legacy character sets as strings instead of
-        /// base64.
-        #[arg(long)]
-        convert_charsets: bool,
+        #[command(flatten)]
+        conversions: super::Conversions,
         /// With --json: print DML in statement format as a line with the op `statement`, instead of
         /// an error.
         #[arg(long)]
@@ -150,12 +149,12 @@ struct What {
 pub fn run(args: LogArgs) -> anyhow::Result<ExitCode> {
     let mut out = BufWriter::new(io::stdout().lock());
     let done = match args.verb {
-        Verb::Dump { dir, from, limit, json, heads, convert_charsets, report_statements } => dump(
+        Verb::Dump { dir, from, limit, json, heads, conversions, report_statements } => dump(
             &mut out,
             &dir,
             from,
             limit,
-            PrintOptions { json, heads, convert_charsets, report_statements },
+            PrintOptions { json, heads, conversions, report_statements },
         ),
         Verb::Ls { dir, json } => survey::ls(&mut out, &open(&dir)?, json),
         Verb::Stat { dir, json } => survey::stat(&mut out, &open(&dir)?, json),
@@ -210,17 +209,12 @@ fn dump(
         return Ok(ExitCode::SUCCESS);
     };
     let from = from.unwrap_or(first);
-    let mut left = limit.unwrap_or(u64::MAX);
-    let mut cursor = reader.cursor(from)?;
-    let mut printer = Printer::new(&reader, from, options)?;
-    while left > 0
-        && let Some(frame) = cursor.next_frame(last.lsn)?
-    {
-        let wanted = frame.records()?.into_iter().filter(|record| record.lsn >= from);
-        for record in wanted.take(usize::try_from(left).unwrap_or(usize::MAX)) {
-            printer.record(out, frame.header().epoch, &record)?;
-            left -= 1;
-        }
+    // A record that is deleted, or beyond the end, is an error.
+    reader.cursor(from)?;
+    let (mut log, mut printer) = (Committed::new(reader.clone(), from.previous(), None), Printer::new(&reader, options));
+    for _ in 0..limit.unwrap_or(u64::MAX) {
+        let Some(step) = log.next(Some(last.lsn))? else { break };
+        printer.record(out, &mut log, &step)?;
     }
     // Each decoding error was already printed in place of its rows.
     Ok(if printer.undecoded == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })

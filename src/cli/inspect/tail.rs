@@ -1,19 +1,24 @@
 //! `plimsoll tail`: the change feed on standard output.
 //!
-//! Prints the lines of `schemas/change.md`, apart from those of progress, or a SQL `script`. A position is acknowledged
-//! once `delivery` allows it. Of a script only the start is acknowledged, because only its target knows what it has
+//! The `follower` reads the lines of `schemas/change.md` from `agents`, and gives them to a `sink`: the `printer`, or the
+//! `inlet` of a merge. The `acknowledger` stores a position once `delivery` allows it.
+//! Of a script only the start is acknowledged, because only its target knows what it has
 //! applied. After the loss of an agent, the feed continues at the next one, and no line is printed twice.
 
+mod acknowledger;
+mod agents;
 mod cluster_threads;
 mod delivery;
 mod follower;
+mod head;
 mod inlet;
 mod merge;
 mod merged;
+mod printer;
 mod script;
-mod silence;
-mod snapshot;
+mod sink;
 mod source;
+mod stdout;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -32,9 +37,11 @@ use crate::feed::ExcludedColumns;
 use crate::http::Credentials;
 use crate::setup::table_filter;
 use crate::verify::TableName;
+use agents::Agent;
+use printer::Printer;
 use script::{PositionRow, Script};
 
-/// The timeout of an acknowledgement, and of opening a feed, which may have to search for its position.
+/// The timeout of opening a feed, which may have to search for its position.
 const WITHIN: Duration = Duration::from_secs(60);
 
 /// Stream committed changes, as JSON lines or SQL.
@@ -134,13 +141,8 @@ struct Content {
     /// Keep the stored position, although --tables or --exclude-columns differ from the last run's.
     #[arg(long)]
     change_filters: bool,
-    /// Print text in sjis, gbk, cp1251 and other legacy character sets as strings instead of
-    /// base64. No effect with --format sql.
-    #[arg(long)]
-    convert_charsets: bool,
-    /// Print MariaDB's UUID, INET4 and INET6 values as SELECT shows them, instead of base64.
-    #[arg(long)]
-    convert_types: bool,
+    #[command(flatten)]
+    conversions: super::Conversions,
     /// Add the columns' SQL types to each row, as `types`.
     #[arg(long)]
     column_types: bool,
@@ -161,24 +163,25 @@ fn columns(text: &str) -> Result<String, String> {
 impl Content {
     pub fn needs_json(&self) -> bool {
         self.exclude_columns.is_some()
-            || self.convert_types
             || self.column_types
             || self.describe_ddl
     }
 
     /// Adds the query parameters. An older agent refuses those that it does not know.
-    pub fn parameters(&self, has_started: bool, mut add: impl FnMut(&str, &str)) {
+    pub fn parameters(&self, has_started: bool, is_sql: bool, mut add: impl FnMut(&str, &str)) {
         let switches = [
             // A table or column that is dropped while the command runs does not end it.
             ("allow_missing", self.allow_missing || has_started),
             ("change_filters", self.change_filters),
-            ("convert_charsets", self.convert_charsets),
-            ("convert_types", self.convert_types),
             ("column_types", self.column_types),
             ("describe_ddl", self.describe_ddl),
             ("report_statements", self.report_statements),
         ];
         switches.into_iter().filter(|(_, on)| *on).for_each(|(name, _)| add(name, "true"));
+        if !is_sql {
+            add("convert_charsets", &self.conversions.convert_charsets.to_string());
+            add("convert_types", &self.conversions.convert_types.to_string());
+        }
         for (name, list) in [("tables", &self.tables), ("exclude_columns", &self.exclude_columns)] {
             list.iter().for_each(|list| add(name, list));
         }
@@ -212,7 +215,7 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
             if args.content.needs_json() || args.resumable || args.snapshot_tables.is_some() =>
         {
             return Err(usage(
-                "--exclude-columns, --convert-types, --column-types, --describe-ddl, --resumable and \
+                "--exclude-columns, --column-types, --describe-ddl, --resumable and \
                  --snapshot-tables are for --format json",
             ));
         }
@@ -234,7 +237,8 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     if args.agent.is_empty() {
         args.agent = find_agents(discovery)?;
     }
-    follower::run(client, args, script, None)
+    let (agents, printer) = (Agent::remote(client, &args.agent), Printer::new(script, args.snapshot)?);
+    follower::run(agents, args, printer, String::new()).map(|()| ExitCode::SUCCESS)
 }
 
 /// The configuration file's own agent, then the other members.

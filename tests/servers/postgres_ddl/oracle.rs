@@ -301,7 +301,7 @@ fn printed(rows: &Rows) -> Vec<String> {
 fn cut(value: &Value, length: u64, trimmed: bool) -> Value {
     let Value::Text(text) = value else { return value.clone() };
     let text: String = text.chars().zip(0..length).map(|(letter, _)| letter).collect();
-    Value::Text(if trimmed { text.trim_end_matches(' ').to_owned() } else { text })
+    Value::text(if trimmed { text.trim_end_matches(' ').to_owned() } else { text })
 }
 
 /// The same value in a column of another type. Only zeros are added.
@@ -309,14 +309,14 @@ fn widened(value: &Value, kind: &Kind) -> Value {
     let text = match value {
         Value::Float(number) if *kind == Kind::Double => return Value::Double((*number).into()),
         Value::Integer(number) => number.to_string(),
-        Value::Text(text) => text.clone(),
+        Value::Text(text) => text.to_string(),
         _ => return value.clone(),
     };
     let is_date = matches!(kind, Kind::Datetime(_)) && !text.contains('T');
     let text = if is_date { format!("{text}T00:00:00") } else { text };
     match *kind {
-        Kind::Integer { bytes: 8, .. } => Value::Text(text),
-        Kind::Integer { .. } => text.parse().map_or(Value::Text(text), Value::Integer),
+        Kind::Integer { bytes: 8, .. } => Value::text(text),
+        Kind::Integer { .. } => text.parse().map_or(Value::text(text), Value::Integer),
         Kind::Decimal { scale: digits, .. }
         | Kind::Time(digits)
         | Kind::Datetime(digits)
@@ -324,7 +324,7 @@ fn widened(value: &Value, kind: &Kind) -> Value {
             let (text, zone) = text.strip_suffix('Z').map_or((&*text, ""), |text| (text, "Z"));
             let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
             let (point, digits) = (if digits > 0 { "." } else { "" }, usize::from(digits));
-            Value::Text(format!("{whole}{point}{fraction:0<digits$}{zone}"))
+            Value::text(format!("{whole}{point}{fraction:0<digits$}{zone}"))
         }
         _ => value.clone(),
     }

@@ -22,6 +22,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::mysql::feed::own::OwnFeeds;
 use self::mysql::parts::MysqlParts;
 use self::mysql::source::confirm::Confirming;
 use self::native::NativeParts;
@@ -63,6 +64,10 @@ impl Engine {
             parts: MysqlParts::new(parts.clone(), stop),
             confirming: Confirming::default(),
         })
+    }
+
+    pub fn own_feeds(&self) -> OwnFeeds {
+        OwnFeeds::new(self.parts.clone())
     }
 
     /// Starts the tasks that run in every role.

@@ -1,136 +1,258 @@
-//! Finds the selected tables that foreign key cascades change without row events, and warns once about each.
+//! The foreign key cascades that a row's change causes, where the server does not log their rows.
+//!
+//! MySQL 9.6 and later log those rows, and say so with a flag. MariaDB and older MySQL do not.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::io::{self, Write};
+use std::sync::Arc;
 
-use plimsoll_mysql::changes::CascadeSigns;
+use plimsoll_mysql::binlog::RowsEvent;
+use plimsoll_mysql::changes::line::field;
+use plimsoll_mysql::changes::{Row, RowChange, Value};
 use plimsoll_node::explain::Code;
+use serde::Serialize;
 
-use super::definitions::{Answer, Definitions, Question, Scope};
-use super::{Tables, Warning};
-use crate::apply::sql::effect::{Ddl, Effect, TableName};
+use super::shape::{Fields, TableShape};
+use super::{Definitions, ExcludedColumns, Tables, Warning};
+use crate::schema::{Action, ForeignKey, TableName};
 
-/// A filter with more databases is checked with one query for all. MariaDB opens each table that a query covers.
-const DATABASES_MAX: usize = 8;
+/// A foreign key with CASCADE or SET NULL, as in a line's `foreign_keys`.
+#[derive(Debug, Serialize)]
+struct Key {
+    table: TableName,
+    columns: Vec<String>,
+    parent: TableName,
+    parent_columns: Vec<String>,
+    on_delete: Action,
+    on_update: Action,
+    #[serde(skip_serializing_if = "Fields::is_empty")]
+    collations: Fields<String>,
+}
 
-/// One feed's findings.
+/// All that follows through one key when a parent is deleted, or else updated.
+#[derive(Debug, Default)]
+pub(super) struct Reach {
+    /// The reader can apply the cascade to the key's own table.
+    has_line: bool,
+    /// The further keys that it can follow.
+    further: Vec<Arc<Key>>,
+    /// The selected tables that change, and whose rows the reader cannot find.
+    missed: BTreeSet<TableName>,
+    /// The tables of which the reader needs every row: others are reached through them, or their keys may change.
+    pub needed: BTreeSet<TableName>,
+    /// The selected tables that may change.
+    pub changed: BTreeSet<TableName>,
+}
+
+/// One `cascade` line.
+pub(super) struct Cascade {
+    key: Arc<Key>,
+    reach: Arc<Reach>,
+    /// The parent's columns, with their old values.
+    before: Vec<(usize, Value)>,
+    /// `None` if the children are deleted.
+    after: Option<Vec<(usize, Value)>>,
+    action: &'static str,
+}
+
+/// One feed's view of the keys.
 pub(super) struct Cascades {
     tables: Tables,
+    excluded: ExcludedColumns,
     /// The target of a SQL feed cascades by itself, if it gets the parent's changes.
     sql: bool,
-    /// A server has listed the foreign keys of all selected tables.
-    listed: bool,
-    /// The consumer has been warned that listing them failed.
-    warned_unlisted: bool,
-    /// Tables to check, and whether the log has shown a sign of a cascading foreign key.
-    suspects: BTreeMap<TableName, bool>,
-    reported: BTreeSet<TableName>,
+    /// By parent. `None` until they are needed, and while they are unknown.
+    keys: Option<HashMap<TableName, Vec<Arc<Key>>>>,
+    /// By the key's address, and whether the parent is updated.
+    reaches: HashMap<(usize, bool), Arc<Reach>>,
+    /// Those of all lines, if a caller has asked for them.
+    pub used: Option<Vec<Arc<Reach>>>,
+    reported: HashSet<(&'static str, TableName)>,
+}
+
+impl Key {
+    fn action(&self, is_update: bool) -> Action {
+        if is_update { self.on_update } else { self.on_delete }
+    }
 }
 
 impl Cascades {
-    pub fn new(tables: Tables, sql: bool) -> Cascades {
-        let (suspects, reported) = Default::default();
-        Cascades { tables, sql, listed: false, warned_unlisted: false, suspects, reported }
+    pub fn new(tables: Tables, excluded: ExcludedColumns, sql: bool) -> Cascades {
+        let (reaches, reported) = Default::default();
+        Cascades { tables, excluded, sql, keys: None, reaches, used: None, reported }
     }
 
-    pub fn note_ddl(&mut self, ddl: &Ddl) {
-        if matches!(ddl.effect, Effect::Drop) || ddl.moves_rows() {
-            for table in &ddl.tables {
-                self.suspects.remove(table);
-                self.reported.remove(table);
-            }
-        }
-        if ddl.adds_cascade || ddl.moves_rows() {
-            ddl.tables.iter().for_each(|table| self.suspect(table, ddl.adds_cascade));
-        }
+    /// Call when the definitions change.
+    pub fn forget(&mut self) {
+        self.keys = None;
+        self.reaches.clear();
     }
 
-    /// For MariaDB.
-    pub fn note_locked(&mut self, signs: &CascadeSigns) {
-        signs.locked.iter().for_each(|table| self.suspect(table, true));
-    }
-
-    fn suspect(&mut self, table: &TableName, has_sign: bool) {
-        if self.tables.wants_name(&table.0, &table.1) && !self.reported.contains(table) {
-            *self.suspects.entry(table.clone()).or_default() |= has_sign;
-        }
-    }
-
-    /// The new warnings. Call only while the source is known not to log cascades.
-    pub fn check(&mut self, definitions: &Definitions) -> Vec<Warning> {
-        let suspects = std::mem::take(&mut self.suspects);
-        if self.sql && self.tables.0.is_empty() || self.listed && suspects.is_empty() {
+    /// The lines that follow `row`'s own. A cascade that no line can describe gets a warning.
+    pub fn of(&mut self, row: &RowChange, definitions: &Definitions, warnings: &mut Vec<Warning>) -> Vec<Cascade> {
+        let is_unlogged = row.flags & (RowsEvent::NO_FOREIGN_KEY_CHECKS | RowsEvent::CASCADES_ARE_ROWS) == 0;
+        let Some(before) = row.before.as_ref().filter(|_| is_unlogged) else { return Vec::new() };
+        if self.sql && self.tables.0.is_empty() {
             return Vec::new();
         }
-        let (mut certain, mut possible, mut warnings) =
-            (BTreeSet::new(), BTreeSet::new(), Vec::new());
-        if !self.listed {
-            let ask = |scope| definitions.ask(&Question::Cascades(scope));
-            let answers: Option<Vec<_>> = self.scopes().into_iter().map(ask).collect();
-            self.listed = answers.is_some();
-            certain.extend(answers.iter().flatten().flat_map(|answer| self.children(answer)));
-            if !self.listed
-                && definitions.is_unreachable()
-                && !std::mem::replace(&mut self.warned_unlisted, true)
-            {
-                let text = "no server answered, so the feed cannot list the tables whose foreign key \
-                            cascades it misses";
-                warnings.push(Warning::new(Code::FEED_UNLOGGED, text.to_owned(), []));
-            }
+        if self.keys.is_none() {
+            self.keys = definitions.cascading_keys().map(|all| by_parent(&all));
         }
-        for (table, has_sign) in suspects {
-            let answer = definitions.ask(&Question::Cascades(Scope::table(&table.0, &table.1)));
-            certain.extend(answer.iter().flat_map(|answer| self.children(answer)));
-            // The foreign key may have been dropped since.
-            if has_sign
-                && !certain.contains(&table)
-                && !answer.is_some_and(|answer| definitions.held(&answer, &table, None))
-            {
-                possible.insert(table);
-            }
-        }
-        warnings.extend(
-            self.report(certain, "misses the rows that foreign key cascades delete or update"),
-        );
-        warnings.extend(
-            self.report(possible, "may miss rows that foreign key cascades deleted or updated"),
-        );
-        warnings
-    }
-
-    fn scopes(&self) -> Vec<Scope> {
-        let named: Option<BTreeSet<_>> =
-            self.tables.0.iter().map(|it| it.database.literal()).collect();
-        match named.filter(|named| (1..=DATABASES_MAX).contains(&named.len())) {
-            Some(named) => {
-                named.into_iter().map(|it| Scope { database: Some(it), table: None }).collect()
-            }
-            None => vec![Scope::default()],
-        }
-    }
-
-    fn children(&self, answer: &Answer) -> Vec<TableName> {
-        let is_missed = |[database, table, _, parent_database, parent]: &&[String; 5]| {
-            self.tables.wants_name(database, table)
-                && !(self.sql && self.tables.wants_name(parent_database, parent))
+        let Some(keys) = &self.keys else {
+            let why = "the foreign keys at this position are not known";
+            warnings.extend(self.report(why, [TableName::default()].iter()));
+            return Vec::new();
         };
-        let keys = answer.rows.iter().filter_map(|row| row.first_chunk()).filter(is_missed);
-        keys.map(|[database, table, ..]| (database.clone(), table.clone())).collect()
+        if keys.is_empty() {
+            return Vec::new();
+        }
+        let keys = keys.get(&definitions.fold(&row.table.database, &row.table.name)).cloned();
+        let (mut lines, is_update) = (Vec::new(), row.after.is_some());
+        for key in keys.into_iter().flatten().filter(|key| key.action(is_update) != Action::Restrict) {
+            let reach = self.reach(&key, is_update);
+            let Some(values) = values(&key, before, row.after.as_ref()) else {
+                let why = "the binlog lacks the parent's columns (set binlog_row_image=FULL)";
+                warnings.extend(self.report(why, reach.changed.iter()));
+                continue;
+            };
+            let (old, new) = values;
+            if old.iter().any(|(_, value)| *value == Value::Null) || new.as_ref() == Some(&old) {
+                continue;
+            }
+            let why = "they go through a table or column that it leaves out (select that too)";
+            warnings.extend(self.report(why, reach.missed.iter()));
+            if !reach.has_line || self.sql {
+                continue;
+            }
+            if let Some(used) = self.used.as_mut().filter(|used| !used.iter().any(|it| Arc::ptr_eq(it, &reach))) {
+                used.push(Arc::clone(&reach));
+            }
+            let (action, after) = match key.action(is_update) {
+                Action::SetNull => ("set_null", Some(old.iter().map(|(at, _)| (*at, Value::Null)).collect())),
+                _ => (if is_update { "update" } else { "delete" }, new),
+            };
+            lines.push(Cascade { key, reach, before: old, after, action });
+        }
+        lines
     }
 
-    fn report(&mut self, mut tables: BTreeSet<TableName>, what: &str) -> Option<Warning> {
-        tables.retain(|table| self.reported.insert(table.clone()));
-        let names: Vec<_> =
-            tables.iter().map(|(database, table)| format!("{database}.{table}")).collect();
-        let fix = match self.sql {
-            true => "Select the parent tables too",
-            false => {
-                "Apply the cascades in the consumer, or change these rows explicitly before their parents"
-            }
+    fn reach(&mut self, key: &Arc<Key>, is_update: bool) -> Arc<Reach> {
+        let id = (Arc::as_ptr(key).addr(), is_update);
+        if !self.reaches.contains_key(&id) {
+            self.reaches.insert(id, Arc::new(self.follow(key, is_update)));
+        }
+        Arc::clone(&self.reaches[&id])
+    }
+
+    /// Follows a cascade through all levels.
+    fn follow(&self, first: &Arc<Key>, is_update: bool) -> Reach {
+        let selected = |table: &TableName| self.tables.wants_name(&table.database, &table.name);
+        let shows = |table: &TableName, columns: &[String]| {
+            let hidden = self.excluded.of(&table.database, &table.name);
+            selected(table) && !columns.iter().any(|name| hidden.iter().any(|it| it.matches_in_any_case(name)))
         };
-        let message = format!(
-            "the feed {what} in {}, because the source does not write them to its binlog. {fix}",
-            names.join(", ")
-        );
-        (!tables.is_empty()).then(|| Warning::new(Code::FEED_UNLOGGED, message, tables))
+        let has_line = shows(&first.table, &first.columns) && (!self.sql || selected(&first.parent));
+        let (mut reach, mut seen) = (Reach { has_line, ..Reach::default() }, HashSet::new());
+        let mut open = vec![(first, is_update, has_line)];
+        while let Some((key, is_update, is_followed)) = open.pop() {
+            if !seen.insert((Arc::as_ptr(key), is_update, is_followed)) {
+                continue;
+            }
+            if selected(&key.table) {
+                reach.changed.insert(key.table.clone());
+                reach.missed.extend((!is_followed).then(|| key.table.clone()));
+            }
+            let updates = is_update || key.action(is_update) == Action::SetNull;
+            if is_update && key.on_update == Action::Cascade {
+                reach.needed.insert(key.table.clone());
+            }
+            let is_changed = |name: &String| key.columns.iter().any(|own| same_name(own, name));
+            for next in self.keys.iter().filter_map(|keys| keys.get(&key.table)).flatten() {
+                if next.action(updates) == Action::Restrict || updates && !next.parent_columns.iter().any(is_changed) {
+                    continue;
+                }
+                let is_followed = is_followed && shows(&key.table, &next.parent_columns) && shows(&next.table, &next.columns);
+                if is_followed && !reach.further.iter().any(|known| Arc::ptr_eq(known, next)) {
+                    reach.further.push(Arc::clone(next));
+                    reach.needed.insert(key.table.clone());
+                }
+                open.push((next, updates, is_followed));
+            }
+        }
+        reach
+    }
+
+    /// Warns once about each table. An empty name stands for any.
+    fn report<'a>(&mut self, why: &'static str, tables: impl Iterator<Item = &'a TableName>) -> Option<Warning> {
+        let mut new: Vec<_> = tables.filter(|table| self.reported.insert((why, (*table).clone()))).collect();
+        new.first()?;
+        new.retain(|table| !table.name.is_empty());
+        let names: Vec<_> = new.iter().map(ToString::to_string).collect();
+        let place = if names.is_empty() { String::new() } else { format!(" in {}", names.join(", ")) };
+        let message = format!("the feed may miss rows that foreign key cascades delete or update{place}, because {why}");
+        let tables = new.into_iter().map(|table| (table.database.clone(), table.name.clone()));
+        Some(Warning::new(Code::FEED_UNLOGGED, message, tables))
+    }
+}
+
+fn by_parent(all: &[(TableName, ForeignKey, Vec<Option<String>>)]) -> HashMap<TableName, Vec<Arc<Key>>> {
+    let mut keys: HashMap<_, Vec<_>> = HashMap::new();
+    for (table, key, collations) in all {
+        let ForeignKey { columns, parent, parent_columns, on_delete, on_update, .. } = key.clone();
+        let known = columns.iter().zip(collations).filter_map(|(name, it)| Some((name.clone(), it.clone()?)));
+        let (table, collations) = (table.clone(), Fields(known.collect()));
+        let key = Key { table, columns, parent: parent.clone(), parent_columns, on_delete, on_update, collations };
+        keys.entry(parent).or_default().push(Arc::new(key));
+    }
+    keys
+}
+
+fn same_name(one: &str, other: &str) -> bool {
+    one == other || one.to_lowercase() == other.to_lowercase()
+}
+
+type Values = Vec<(usize, Value)>;
+
+/// The parent's old and new values of the key. `None` if they may have changed, and the before image lacks one.
+fn values(key: &Key, before: &Row, after: Option<&Row>) -> Option<(Values, Option<Values>)> {
+    let find = |row: &Row, name: &String| {
+        row.values.iter().find(|(at, _)| same_name(&row.table.columns[*at].name, name)).cloned()
+    };
+    // A minimal after image lacks the columns that stay.
+    if after.is_some_and(|after| key.parent_columns.iter().all(|name| find(after, name).is_none())) {
+        return Some((Vec::new(), Some(Vec::new())));
+    }
+    let old: Values = key.parent_columns.iter().map(|name| find(before, name)).collect::<Option<_>>()?;
+    let new = after.map(|after| {
+        let names = key.parent_columns.iter().zip(&old);
+        names.map(|(name, old)| find(after, name).unwrap_or_else(|| old.clone())).collect()
+    });
+    Some((old, new))
+}
+
+impl Cascade {
+    /// Gives the values the form that they have in the parent's rows.
+    pub fn convert(&mut self, parent: &TableShape) {
+        let values = self.before.iter_mut().chain(self.after.iter_mut().flatten());
+        values.for_each(|(at, value)| parent.convert(*at, value));
+    }
+
+    /// Appends the fields from `table` on.
+    pub fn write(&self, out: &mut impl Write) -> io::Result<()> {
+        let Cascade { key, reach, before, after, action } = self;
+        let named = |values: &Values| {
+            Fields(key.columns.iter().cloned().zip(values.iter().map(|(_, value)| value.clone())).collect())
+        };
+        field("table", &key.table, out)?;
+        field("before", &named(before), out)?;
+        field("after", &after.as_ref().map(named), out)?;
+        field("action", action, out)?;
+        if !key.collations.is_empty() {
+            field("collations", &key.collations, out)?;
+        }
+        if !reach.further.is_empty() {
+            field("foreign_keys", &reach.further.iter().map(|key| &**key).collect::<Vec<_>>(), out)?;
+        }
+        Ok(())
     }
 }

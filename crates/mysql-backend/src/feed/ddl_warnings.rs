@@ -3,22 +3,17 @@
 use plimsoll_node::explain::Code;
 use wal::Lsn;
 
+use super::pattern::Pattern;
+use super::select::Entry;
 use super::{Error, ExcludedColumns, Tables, Warning};
 use crate::apply::sql::effect::{Ddl, Effect, TableName};
 
-/// For a JSON feed with these filters. The target of SQL output runs the statement itself.
-pub(super) fn of(
-    ddl: &Ddl,
-    lsn: Lsn,
-    tables: &Tables,
-    excluded: &ExcludedColumns,
-) -> Result<Vec<Warning>, Error> {
-    let selected = |table: &&TableName| tables.wants_name(&table.0, &table.1);
+/// Each selected table that the DDL gives a new name, with its first name. A swap goes through a third name.
+fn moved<'a>(ddl: &'a Ddl, tables: &Tables) -> Vec<(&'a TableName, &'a TableName)> {
     let renames = match ddl.effect {
         Effect::Rename | Effect::Alter { renames: true, .. } => ddl.tables.as_chunks::<2>().0,
         _ => &[],
     };
-    // Each table's last name, and its first one. A swap goes through a third name.
     let mut moved: Vec<(&TableName, &TableName)> = Vec::new();
     for [old, new] in renames {
         match moved.iter_mut().find(|(name, _)| *name == old) {
@@ -26,24 +21,38 @@ pub(super) fn of(
             None => moved.push((new, old)),
         }
     }
-    moved.retain(|(new, _)| selected(new));
+    moved.retain(|(new, _)| tables.wants_name(&new.0, &new.1));
+    moved
+}
 
+/// For a JSON feed. The target of SQL output runs the statement itself.
+pub(super) fn of(ddl: &Ddl, lsn: Lsn, tables: &Tables) -> Option<Warning> {
+    let selected = |table: &&TableName| tables.wants_name(&table.0, &table.1);
     let mut changed: Vec<&TableName> = match ddl.changes_rows {
         true => ddl.tables.iter().filter(selected).collect(),
-        false => moved.iter().filter(|(_, old)| !selected(old)).map(|(new, _)| *new).collect(),
+        false => moved(ddl, tables).iter().filter(|(_, old)| !selected(old)).map(|(new, _)| *new).collect(),
     };
     changed.dedup();
-    let mut warnings = Vec::new();
-    if !changed.is_empty() {
-        let names: Vec<_> = changed.iter().map(|table| text(table)).collect();
-        let message = format!(
-            "the DDL at LSN {lsn} may have changed the rows of {}, and the feed has no lines for them. \
-             Read them again with --snapshot-tables",
-            names.join(", ")
-        );
-        warnings.push(Warning::new(Code::FEED_UNLOGGED, message, changed.into_iter().cloned()));
-    }
+    changed.first()?;
+    let names: Vec<_> = changed.iter().map(|table| text(table)).collect();
+    let message = format!(
+        "the DDL at LSN {lsn} may have changed the rows of {}, and the feed has no lines for them. \
+         Read them again with --snapshot-tables",
+        names.join(", ")
+    );
+    Some(Warning::new(Code::FEED_UNLOGGED, message, changed.into_iter().cloned()))
+}
 
+/// Fails if the values of an excluded column would come under a name that is not excluded. `has_rows`: the DDL is a
+/// CREATE TABLE ... SELECT.
+pub(super) fn check_excluded(
+    ddl: &Ddl,
+    has_rows: bool,
+    lsn: Lsn,
+    tables: &Tables,
+    excluded: &ExcludedColumns,
+) -> Result<(), Error> {
+    let (mut moved, selected) = (moved(ddl, tables), |table: &&TableName| tables.wants_name(&table.0, &table.1));
     let mut exposed = Vec::new();
     let mut delivers =
         |table: &TableName, column: &str| exposed.push(format!("{}.{column}", text(table)));
@@ -52,6 +61,17 @@ pub(super) fn of(
     };
     match (&ddl.effect, ddl.tables.first().filter(selected)) {
         (Effect::CreateLike(original), Some(copy)) => moved.push((copy, original)),
+        // The binlog does not say what a new table is filled from. Tools for online schema changes put the original's
+        // name into that of their copy.
+        (Effect::Create(columns), Some(table)) => {
+            let is_copy = |original: &Entry| has_rows || original.is_within(&table.0, &table.1);
+            for column in columns.iter().filter_map(|it| it.new.as_ref()) {
+                let is_named = |pattern: &Pattern| pattern.as_str() != "*" && pattern.matches_in_any_case(column);
+                if excluded.0.iter().any(|(entry, pattern)| is_copy(entry) && is_named(pattern)) && !hides(table, column) {
+                    delivers(table, column);
+                }
+            }
+        }
         (Effect::Alter { columns, .. }, Some(table)) => {
             for (old, new) in columns.iter().filter_map(|it| it.old.as_ref().zip(it.new.as_ref())) {
                 if hides(table, old) && !hides(table, new) {
@@ -69,7 +89,7 @@ pub(super) fn of(
         }
     }
     if exposed.is_empty() {
-        Ok(warnings)
+        Ok(())
     } else {
         Err(Error::Exposed { lsn, columns: exposed.join(",") })
     }

@@ -50,7 +50,10 @@ pub enum Error {
     /// The end of a chunked transaction whose first chunks are not in this log.
     #[error("cannot read the transaction ending at LSN {lsn}: its first chunk is not in this log")]
     NoBeginning { lsn: Lsn },
-    /// There are too many feeds, the consumer has stopped reading, or the process is stopping.
+    /// The destination takes no more lines.
+    #[error(transparent)]
+    Output(#[from] std::io::Error),
+    /// There are too many feeds, no server answers, or the process is stopping.
     #[error("{0}")]
     Ended(&'static str),
 }
@@ -63,7 +66,7 @@ impl Error {
     /// Whether a retry may succeed.
     pub fn class(&self) -> ErrorClass {
         match self {
-            Error::Ended(_) | Error::Log(wal::Error::Cut(_)) => ErrorClass::Retry,
+            Error::Ended(_) | Error::Output(_) | Error::Log(wal::Error::Cut(_)) => ErrorClass::Retry,
             Error::Archive(error) => error.class(),
             Error::Log(_)
             | Error::Changes { .. }
@@ -82,7 +85,7 @@ impl Error {
             Error::Inexpressible { .. } => Code::UNSAID,
             Error::Exposed { .. } => Code::FEED_FILTER,
             Error::NotPrepared { .. } | Error::NoBeginning { .. } => Code::LOG_GONE,
-            Error::Ended(_) => Code::FEED_FULL,
+            Error::Ended(_) | Error::Output(_) => Code::FEED_FULL,
         }
     }
 }

@@ -1,10 +1,10 @@
-//! One change as a line of the feed (`schemas/change.md`), in either format.
+//! The feed's lines in SQL and of progress (`schemas/change.md`), and the errors that say how to continue.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use plimsoll_mysql::binlog::QueryRole;
 use plimsoll_mysql::changes::statement::{excerpt, is_dml};
-use plimsoll_mysql::changes::{self, Change, Dialect, Envelope, Line, Numbered};
+use plimsoll_mysql::changes::{self, Change, Dialect, Envelope, Numbered};
 use plimsoll_node::token::Token;
 use serde_json::json;
 use wal::Lsn;
@@ -20,11 +20,6 @@ pub enum Language {
     Sql(SqlEncoder),
 }
 
-/// The JSON line for a change, or the error that ends the feed there.
-pub(super) fn json<'a>(envelope: &'a Envelope, one: &'a Numbered) -> Result<Line<'a>, Error> {
-    Line::new(envelope, one).map_err(|source| undecodable(envelope, source))
-}
-
 /// Ends a feed at a change that cannot be decoded. If its events are valid, it says how to continue.
 pub(super) fn undecodable(envelope: &Envelope, source: changes::Error) -> Error {
     match source {
@@ -33,14 +28,13 @@ pub(super) fn undecodable(envelope: &Envelope, source: changes::Error) -> Error 
     }
 }
 
-/// The line for a change.
-pub(super) fn format(
-    language: &mut Language,
+/// The line for a change in SQL.
+pub(super) fn sql(
+    encoder: &mut SqlEncoder,
     envelope: &Envelope,
     one: &Numbered,
     dialect: Dialect,
 ) -> Result<String, Error> {
-    let Language::Sql(encoder) = language else { return Ok(json(envelope, one)?.to_string()) };
     let mut line = json!({
         "token": envelope.token, "lsn": envelope.lsn, "timestamp": envelope.timestamp,
         "index": one.index, "last": one.last, "op": "sql",
@@ -59,11 +53,13 @@ pub(super) fn format(
         _ => encoder.encode(one, dialect).map_err(inexpressible)?,
     };
     line["joins"] = json!(encoded.joins);
-    line["sql"] = match std::str::from_utf8(&encoded.sql) {
-        Ok(text) => json!(text),
-        Err(_) => json!({ "base64": STANDARD.encode(&encoded.sql) }),
-    };
+    line["sql"] = sql_value(&encoded.sql);
     Ok(line.to_string())
+}
+
+/// The field `sql`.
+pub(super) fn sql_value(sql: &[u8]) -> serde_json::Value {
+    str::from_utf8(sql).map_or_else(|_| json!({ "base64": STANDARD.encode(sql) }), |text| json!(text))
 }
 
 /// Ends a feed before a transaction with DML in statement format. `statement` is quoted.
@@ -115,7 +111,7 @@ fn place(Envelope { gtid, position, .. }: &Envelope) -> String {
     format!("at source position {position}{gtid}")
 }
 
-fn is_rollback_marker(text: &str) -> bool {
+pub(super) fn is_rollback_marker(text: &str) -> bool {
     let role = QueryRole::of(text.as_bytes());
     matches!(role, QueryRole::Savepoint | QueryRole::RollbackTo | QueryRole::Rollback)
 }

@@ -3,8 +3,11 @@
 //! In: this member's log, its visible LSN (I4), the archive of purged records, the start position. Out: chunks of
 //! lines (`schemas/change.md`), through a bounded channel.
 //!
-//! Any member can serve any consumer: all have the same log, and the coordinator stores a named consumer's offset
-//! (`coordinator/engine/consumer.rs`). So the offset survives the loss of any agent, needs no election of its own,
+//! `records` reads the log, `committed` makes transactions of it, and `encoder` writes their lines to an `out`. `reading`
+//! is the loop around them that waits for new records.
+//!
+//! Any member can serve any consumer: all have the same log, and the coordinator stores a named consumer's offset.
+//! So the offset survives the loss of any agent, needs no election of its own,
 //! and gives one retention bound for all logs (`View::lowest_needed`). In return, opening a feed and acknowledging
 //! need a coordinator. An open feed continues without one.
 //!
@@ -13,7 +16,7 @@
 //! and `index`.
 //!
 //! Invariants: nothing above the visible LSN is sent (I4), so nothing that a new epoch could truncate; memory is
-//! bounded by a record, a line and a few chunks; a feed ends if its consumer stops reading.
+//! bounded by a record and a few chunks.
 //!
 //! Does not: store offsets, serve HTTP, or retain the log (retention does, by `View::lowest_needed`).
 
@@ -21,17 +24,22 @@ mod cascades;
 mod committed;
 mod ddl_warnings;
 mod definitions;
+mod encoder;
 mod error;
 mod excluded;
+mod feeds;
 mod line;
 mod monitor;
+mod out;
 mod past;
 mod numbered;
 mod pattern;
 mod pieces;
 mod reading;
+mod records;
 mod select;
 mod shape;
+mod shaping;
 pub mod snapshot;
 pub mod sql;
 mod unmatched;
@@ -41,15 +49,15 @@ pub mod xa_branches;
 
 pub use committed::{Committed, Step};
 pub use definitions::{Answer, Ask, Definitions, Question, Tracked};
+pub use encoder::{Content, Encoder};
 pub use error::Error;
 pub use excluded::ExcludedColumns;
+pub use feeds::{Feed, Feeds};
 pub use line::Language;
+pub use out::Out;
 pub use past::{Older, Past};
 pub use pattern::matches;
-pub use pieces::chunked_changes;
-pub use pieces::pieces;
 pub use reading::Marks;
-pub use reading::{Feed, Feeds};
 pub use select::Tables;
 pub use shape::Shape;
 pub use unmatched::Filters;

@@ -10,31 +10,16 @@ use wal::{Body, Cursor, LogReader, Lsn, Record};
 use super::Error;
 use super::monitor::Monitor;
 
-/// The chunks, in order, of the transaction that ends at the record `end`. `first` is the first chunk's record, if
-/// known. Holds one frame in memory.
-pub fn pieces(reader: &LogReader, first: Option<Lsn>, end: Lsn) -> Result<ChunkBuffer, Error> {
-    Ok(open(reader, beginning(reader, first, end, &Monitor::default())?, end)?)
-}
-
-/// The changes in the [`pieces`] of a transaction, without the rows that it rolled back.
-pub fn chunked_changes(
-    reader: &LogReader,
-    first: Option<Lsn>,
-    end: Lsn,
-    dialect: Dialect,
-) -> Result<Changes, Error> {
-    monitored_changes(reader, first, end, dialect, &Monitor::default())
-}
-
-/// [`chunked_changes`] for a feed.
-pub(super) fn monitored_changes(
+/// The changes of the transaction that ends at the record `end`, without the rows that it rolled back. `first` is the
+/// first chunk's record, if known. Holds one frame in memory.
+pub(super) fn chunked_changes(
     reader: &LogReader,
     first: Option<Lsn>,
     end: Lsn,
     dialect: Dialect,
     monitor: &Monitor,
 ) -> Result<Changes, Error> {
-    let first = pieces(reader, Some(beginning(reader, first, end, monitor)?), end)?.next;
+    let first = open(reader, beginning(reader, first, end, monitor)?, end)?.next;
     Changes::in_chunks(dialect, || Ok(monitor.clone().watch(open(reader, first, end)?)))
         .map_err(|source| Error::Changes { lsn: end, source })
 }
@@ -43,8 +28,8 @@ fn open(reader: &LogReader, first: Lsn, end: Lsn) -> Result<ChunkBuffer, wal::Er
     Ok(ChunkBuffer { cursor: reader.cursor(first)?, records: VecDeque::new(), next: first, end })
 }
 
-/// Iterator of [`pieces`].
-pub struct ChunkBuffer {
+/// The chunks of a transaction, in order.
+struct ChunkBuffer {
     cursor: Cursor,
     records: VecDeque<Record>,
     next: Lsn,

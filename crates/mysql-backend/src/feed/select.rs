@@ -36,6 +36,14 @@ impl Entry {
         self.database.matches_in_any_case(database) && self.table.matches_in_any_case(table)
     }
 
+    /// Whether the table has the name of a matching one with a prefix or suffix, such as `_orders_new`.
+    pub fn is_within(&self, database: &str, table: &str) -> bool {
+        let name = self.table.as_str();
+        let forms = [format!("*_{name}"), format!("{name}_*"), format!("*_{name}_*")];
+        self.database.matches_in_any_case(database)
+            && forms.iter().filter_map(|form| Pattern::new(form)).any(|form| form.matches_in_any_case(table))
+    }
+
     pub fn text(&self) -> String {
         format!("{}.{}", self.database.as_str(), self.table.as_str())
     }

@@ -1,8 +1,10 @@
 //! The options that change what a JSON line holds. Snapshots and changes share this code, so that they agree.
 
+use std::io::{self, Write};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
+use plimsoll_mysql::changes::line::{RowFormat, field};
 use plimsoll_mysql::changes::{Row, Table, Value};
 use serde::{Serialize, Serializer};
 
@@ -14,6 +16,8 @@ use super::sql::uuid;
 pub struct Shape {
     /// Left out of rows, keys and types.
     pub excluded: ExcludedColumns,
+    /// Text in legacy character sets is converted.
+    pub convert_charsets: bool,
     /// MariaDB's UUID, INET4 and INET6 values are text.
     pub convert_types: bool,
     /// Rows have `types`.
@@ -28,15 +32,26 @@ type ToText = fn(&[u8]) -> Option<String>;
 pub(super) struct TableShape {
     /// Without a key if a part of it is excluded.
     pub table: Arc<Table>,
-    pub types: Option<Types>,
+    format: RowFormat,
+    /// The field `types`, or nothing.
+    types: Vec<u8>,
+    /// Empty if no column is excluded.
     excluded: Vec<bool>,
+    /// Empty if no column is converted.
     to_text: Vec<Option<ToText>>,
 }
 
-/// Each column's name and type, in order.
-pub(super) struct Types(Vec<(String, String)>);
+/// An object with its names in order.
+#[derive(Debug)]
+pub(super) struct Fields<T>(pub Vec<(String, T)>);
 
-impl Serialize for Types {
+impl<T> Fields<T> {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl<T: Serialize> Serialize for Fields<T> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         to.collect_map(self.0.iter().map(|(name, kind)| (name, kind)))
     }
@@ -47,36 +62,55 @@ impl Shape {
     pub(super) fn of(&self, table: &Arc<Table>, types: Vec<String>) -> TableShape {
         let patterns = self.excluded.of(&table.database, &table.name);
         let is_excluded = |name: &str| patterns.iter().any(|it| it.matches_in_any_case(name));
-        let excluded: Vec<bool> = table.columns.iter().map(|it| is_excluded(&it.name)).collect();
+        let mut excluded: Vec<bool> = table.columns.iter().map(|it| is_excluded(&it.name)).collect();
         let to_text = |kind: &String| match kind.as_str() {
             "uuid" if self.convert_types => Some(uuid as ToText),
             "inet4" | "inet6" if self.convert_types => Some(address as ToText),
             _ => None,
         };
-        let to_text = types.iter().map(to_text).collect();
-        let types = (self.column_types && !types.is_empty()).then(|| {
+        let mut to_text: Vec<_> = types.iter().map(to_text).collect();
+        let mut types_field = Vec::new();
+        if self.column_types && !types.is_empty() {
             let all = table.columns.iter().map(|column| column.name.clone()).zip(types);
-            Types(all.filter(|(name, _)| !is_excluded(name)).collect())
-        });
+            let types = Fields(all.filter(|(name, _)| !is_excluded(name)).collect());
+            field("types", &types, &mut types_field).expect("plain data, written to memory");
+        }
         let mut table = Arc::clone(table);
         if table.key.iter().any(|&at| excluded.get(at) == Some(&true)) {
             Arc::make_mut(&mut table).key.clear();
         }
-        TableShape { table, types, excluded, to_text }
+        if !excluded.contains(&true) {
+            excluded.clear();
+        }
+        if to_text.iter().all(Option::is_none) {
+            to_text.clear();
+        }
+        TableShape { format: RowFormat::new(&table), table, types: types_field, excluded, to_text }
     }
 }
 
 impl TableShape {
     pub fn apply(&self, row: &mut Row) {
-        row.values.retain(|(at, _)| self.excluded.get(*at) != Some(&true));
-        for (at, value) in &mut row.values {
-            if let (Some(Some(to_text)), Value::Bytes { bytes, .. }) =
-                (self.to_text.get(*at), &*value)
-                && let Some(text) = to_text(bytes)
-            {
-                *value = Value::Text(text);
-            }
+        if !self.excluded.is_empty() {
+            row.values.retain(|(at, _)| self.excluded.get(*at) != Some(&true));
         }
+        if !self.to_text.is_empty() {
+            row.values.iter_mut().for_each(|(at, value)| self.convert(*at, value));
+        }
+    }
+
+    pub fn convert(&self, column: usize, value: &mut Value) {
+        if let (Some(Some(to_text)), Value::Bytes { bytes, .. }) = (self.to_text.get(column), &*value)
+            && let Some(text) = to_text(bytes)
+        {
+            *value = Value::text(text);
+        }
+    }
+
+    /// Appends the fields from `table` on, for images that it was applied to.
+    pub fn write(&self, before: Option<&Row>, after: Option<&Row>, out: &mut impl Write) -> io::Result<()> {
+        self.format.write(before, after, out)?;
+        out.write_all(&self.types)
     }
 }
 

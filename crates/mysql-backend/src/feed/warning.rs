@@ -1,5 +1,6 @@
 //! Warnings that do not end the feed. They are sent in the `warnings` field of the next line.
 
+use plimsoll_mysql::changes::line::NamedTable;
 use plimsoll_node::explain::Code;
 use serde::Serialize;
 
@@ -13,19 +14,6 @@ pub struct Warning {
     tables: Vec<NamedTable>,
 }
 
-/// A table in a line.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(super) struct NamedTable {
-    database: String,
-    name: String,
-}
-
-impl From<TableName> for NamedTable {
-    fn from((database, name): TableName) -> NamedTable {
-        NamedTable { database, name }
-    }
-}
-
 impl Warning {
     pub(super) fn new(
         code: Code,
@@ -34,16 +22,4 @@ impl Warning {
     ) -> Warning {
         Warning { code, message, tables: tables.into_iter().map(NamedTable::from).collect() }
     }
-}
-
-/// Appends a JSON object as a line, and moves `warnings` into it.
-pub(super) fn write_line(line: &str, warnings: &mut Vec<Warning>, out: &mut Vec<u8>) {
-    match line.strip_suffix('}').filter(|_| !warnings.is_empty()) {
-        Some(open) => {
-            let warnings = serde_json::json!(std::mem::take(warnings));
-            out.extend_from_slice(format!("{open},\"warnings\":{warnings}}}").as_bytes());
-        }
-        None => out.extend_from_slice(line.as_bytes()),
-    }
-    out.push(b'\n');
 }

@@ -8,54 +8,7 @@ use wal::{Body, LogReader, Lsn, Record, Transaction, TransactionClass};
 
 use super::Error;
 use super::monitor::Monitor;
-use super::pieces::monitored_changes;
-
-/// The LSN of each prepared transaction or its first chunk, by xid. Bounded by how many the source has open.
-#[derive(Debug, Default)]
-pub struct Prepared(HashMap<String, Lsn>);
-
-impl Prepared {
-    /// Notes the XA PREPARE at `lsn`.
-    pub fn note(&mut self, lsn: Lsn, one: &Transaction, dialect: Dialect) -> Result<(), Error> {
-        if let Some(xid) = xid(lsn, one, dialect)? {
-            self.0.insert(xid, lsn);
-        }
-        Ok(())
-    }
-
-    /// Forgets the one that an XA ROLLBACK ends.
-    pub fn forget(&mut self, lsn: Lsn, one: &Transaction, dialect: Dialect) -> Result<(), Error> {
-        if let Some(xid) = xid(lsn, one, dialect)? {
-            self.0.remove(&xid);
-        }
-        Ok(())
-    }
-
-    /// The first of those that are open.
-    pub fn first(&self) -> Option<Lsn> {
-        self.0.values().min().copied()
-    }
-
-    /// The changes that the XA COMMIT at `lsn` makes visible.
-    pub(super) fn commit(
-        &mut self,
-        reader: &LogReader,
-        lsn: Lsn,
-        one: &Transaction,
-        dialect: Dialect,
-        monitor: &Monitor,
-    ) -> Result<Changes, Error> {
-        let xid = xid(lsn, one, dialect)?.unwrap_or_default();
-        let at = match self.0.remove(&xid) {
-            Some(at) => Some(at).filter(|at| Some(*at) >= reader.first_lsn()),
-            None => search(reader, lsn, &xid, monitor)?,
-        };
-        match at {
-            Some(at) => changes_at(reader, at, lsn, xid, monitor),
-            None => Err(Error::NotPrepared { lsn, xid }),
-        }
-    }
-}
+use super::pieces::chunked_changes;
 
 /// The changes that the XA PREPARE at `at` holds, for the XA COMMIT at `lsn`.
 pub(super) fn changes_at(
@@ -70,7 +23,7 @@ pub(super) fn changes_at(
         Some(Body::Transaction(prepared)) => Changes::of(&prepared, dialect_at(reader, at)?)
             .map_err(|source| Error::Changes { lsn, source }),
         Some(Body::Chunk(_)) => {
-            monitored_changes(reader, Some(at), lsn, dialect_at(reader, at)?, monitor)
+            chunked_changes(reader, Some(at), lsn, dialect_at(reader, at)?, monitor)
         }
         _ => Err(Error::NotPrepared { lsn, xid }),
     }
@@ -157,7 +110,7 @@ impl Unfinished {
     }
 }
 
-fn xid(lsn: Lsn, one: &Transaction, dialect: Dialect) -> Result<Option<String>, Error> {
+pub(super) fn xid(lsn: Lsn, one: &Transaction, dialect: Dialect) -> Result<Option<String>, Error> {
     changes::xid(one, dialect.checksum).map_err(|source| Error::Changes { lsn, source })
 }
 

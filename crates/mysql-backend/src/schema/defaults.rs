@@ -55,7 +55,7 @@ pub fn shown(session: &Session, column: &Column, default: &DefaultSpec) -> Optio
                 }
                 _ => return Some(ColumnDefault::Expression(format!("x'{}'", hex::encode(bytes)))),
             },
-            Some(Value::Text(text)) => Some(text),
+            Some(Value::Text(text)) => Some(text.to_string()),
             Some(Value::Integer(number)) => Some(number.to_string()),
             Some(Value::Float(number)) => Some(number.to_string()),
             Some(Value::Double(number)) => Some(number.to_string()),
@@ -107,7 +107,7 @@ pub fn filled(
         &Literal::Now(digits) if is_now(session, &column.kind, digits) => {
             // As an expression it passes through local time on MySQL.
             let local = expression && !session.mariadb && !matches!(session.zone, Zone::Fixed(_));
-            temporal::now(session, &column.kind).filter(|_| !local).map(Value::Text).ok_or(ZONE)
+            temporal::now(session, &column.kind).filter(|_| !local).map(Value::text).ok_or(ZONE)
         }
         Literal::Text(text)
             if expression
@@ -122,12 +122,12 @@ pub fn filled(
 
 /// The value of a NOT NULL column without a default.
 fn implicit(session: &Session, column: &Column) -> Option<Value> {
-    let zeros = |length| Some(Value::Bytes { bytes: vec![0; length], charset: None });
+    let zeros = |length| Some(Value::Bytes { bytes: vec![0; length].into(), charset: None });
     match &column.kind {
-        Kind::Text { .. } | Kind::Set(_) => Some(Value::Text(String::new())),
+        Kind::Text { .. } | Kind::Set(_) => Some(Value::text("")),
         Kind::Binary { .. } => stored(session, column, &Literal::Text(String::new())),
-        Kind::Enum(labels) => labels.first().cloned().map(Value::Text),
-        Kind::Json => Some(Value::Document(Json::Plain("null".to_owned()))),
+        Kind::Enum(labels) => labels.first().cloned().map(Value::text),
+        Kind::Json => Some(Value::text("null")),
         Kind::Uuid | Kind::Inet6 => zeros(16),
         Kind::Inet4 => zeros(4),
         _ => stored(session, column, &Literal::Number("0".to_owned())),
@@ -136,7 +136,7 @@ fn implicit(session: &Session, column: &Column) -> Option<Value> {
 
 /// What the column stores for a literal. `None` if that is not certain, as wherever the server rounds or cuts.
 fn stored(session: &Session, column: &Column, literal: &Literal) -> Option<Value> {
-    let bytes = |bytes: &[u8]| Value::Bytes { bytes: bytes.to_vec(), charset: None };
+    let bytes = |bytes: &[u8]| Value::Bytes { bytes: bytes.to_vec().into(), charset: None };
     match (&column.kind, literal) {
         (Kind::Bit(_), Literal::Text(_)) => None,
         (Kind::Year, Literal::Text(text)) if text.len() != 4 => None,
@@ -153,13 +153,13 @@ fn stored(session: &Session, column: &Column, literal: &Literal) -> Option<Value
         (
             kind @ (Kind::Date | Kind::Time(_) | Kind::Datetime(_) | Kind::Timestamp(_)),
             Literal::Text(text) | Literal::Number(text),
-        ) => temporal::value(session, kind, &temporal::literal(kind, text)?).map(Value::Text),
+        ) => temporal::value(session, kind, &temporal::literal(kind, text)?).map(Value::text),
         (Kind::Text { length, fixed, charset }, literal) => {
             let text = text_of(literal)?;
             let text = if *fixed { text.trim_end_matches(' ') } else { text };
             let width = if column.details.blob { charset::width(charset) } else { 1 };
             let fits = text.chars().count() as u64 * width <= *length;
-            (fits && charset::holds(charset, text)).then(|| Value::Text(text.to_owned()))
+            (fits && charset::holds(charset, text)).then(|| Value::text(text))
         }
         (&Kind::Binary { length, fixed }, literal) => {
             let utf8 = charset::is_utf8(session.connection_charset);
@@ -174,17 +174,17 @@ fn stored(session: &Session, column: &Column, literal: &Literal) -> Option<Value
             Some(bytes(&value))
         }
         (Kind::Enum(labels), Literal::Text(text)) => {
-            labels.get(label_position(labels, text)?).cloned().map(Value::Text)
+            labels.get(label_position(labels, text)?).cloned().map(Value::text)
         }
         (Kind::Set(labels), Literal::Text(text)) => {
             let chosen = text.split(',').filter(|_| !text.is_empty());
             let chosen: Vec<_> =
                 chosen.map(|one| label_position(labels, one)).collect::<Option<_>>()?;
             let ordered = labels.iter().enumerate().filter(|(at, _)| chosen.contains(at));
-            Some(Value::Text(ordered.map(|(_, label)| &**label).collect::<Vec<_>>().join(",")))
+            Some(Value::text(ordered.map(|(_, label)| &**label).collect::<Vec<_>>().join(",")))
         }
         (Kind::Json, Literal::Text(text)) => {
-            document(&serde_json::from_str(text).ok()?).map(Value::Document)
+            document(&serde_json::from_str(text).ok()?).map(|json| Value::text(json.to_string()))
         }
         (Kind::Inet4, Literal::Text(text)) => Some(bytes(&text.parse::<Ipv4Addr>().ok()?.octets())),
         (Kind::Inet6, Literal::Text(text)) => Some(bytes(&text.parse::<Ipv6Addr>().ok()?.octets())),
@@ -230,7 +230,7 @@ pub fn exact_number(column: &Column, text: &str) -> Option<Value> {
         let whole = number.trim_start_matches(['-', '0']).split('.').next()?.len();
         let fits = whole + usize::from(scale) <= usize::from(precision)
             && !(column.details.unsigned && number.starts_with('-'));
-        return fits.then_some(Value::Text(number));
+        return fits.then_some(Value::text(number));
     }
     let number: i128 = decimal(text, 0)?.parse().ok()?;
     let small = i64::try_from(number).ok().map(Value::Integer);
@@ -239,12 +239,12 @@ pub fn exact_number(column: &Column, text: &str) -> Option<Value> {
             let count = 1_i128 << (8 * bytes.min(8));
             let lowest = if unsigned { 0 } else { -count / 2 };
             (lowest..lowest + count).contains(&number).then_some(())?;
-            if bytes == 8 { Some(Value::Text(number.to_string())) } else { small }
+            if bytes == 8 { Some(Value::text(number.to_string())) } else { small }
         }
         Kind::Year => small.filter(|_| matches!(number, 0 | 1901..=2155)),
         Kind::Bit(width) => {
             let width = usize::from(width);
-            Some(format!("{number:0width$b}")).filter(|bits| bits.len() == width).map(Value::Text)
+            Some(format!("{number:0width$b}")).filter(|bits| bits.len() == width).map(Value::text)
         }
         _ => None,
     }

@@ -137,7 +137,7 @@ fn operand(column: &Column, value: &Value, zone: Zone<'_>) -> Option<Computed> {
         }
         (Kind::Integer { .. }, Value::Text(text)) => Computed::Integer(text.parse().ok()?),
         (Kind::Text { .. } | Kind::Enum(_) | Kind::Date, Value::Text(text)) => {
-            Computed::Text(text.clone())
+            Computed::Text(text.to_string())
         }
         (Kind::Datetime(_), Value::Text(text)) => Computed::Text(text.replace('T', " ")),
         (Kind::Timestamp(_), Value::Text(text)) if text.starts_with("0000") => {
@@ -225,16 +225,16 @@ fn stored(column: &Column, computed: &Computed) -> Option<Value> {
         }
         // MySQL rounds the fraction first, which can give the next day.
         (Kind::Date, Computed::Text(time)) if time.get(11..21) >= Some("23:59:59.5") => None,
-        (Kind::Date, Computed::Text(time)) => date_format(time, "%Y-%m-%d").map(Value::Text),
+        (Kind::Date, Computed::Text(time)) => date_format(time, "%Y-%m-%d").map(Value::text),
         (Kind::Datetime(_), Computed::Text(time)) => {
-            Some(Value::Text(temporal::literal(&column.kind, time)?.replace(' ', "T")))
+            Some(Value::text(temporal::literal(&column.kind, time)?.replace(' ', "T")))
         }
         (Kind::Text { length, fixed, charset }, _) => {
             let text = computed.text()?;
             let fits = text.len() as u64 <= *length
                 || !column.details.blob && text.chars().count() as u64 <= *length;
             (fits && charset::holds(charset, &text) && !(*fixed && text.ends_with(' ')))
-                .then_some(Value::Text(text))
+                .then_some(Value::text(text))
         }
         _ => None,
     }

@@ -73,10 +73,10 @@ fn sample(column: &Column) -> Value {
     };
     match column.kind {
         Kind::Integer { .. } | Kind::Year => Value::Integer(1),
-        Kind::Date => Value::Text("2020-01-02".to_owned()),
-        Kind::Datetime(digits) => Value::Text(time(digits)),
-        Kind::Timestamp(digits) => Value::Text(time(digits) + "Z"),
-        _ => Value::Text("a".to_owned()),
+        Kind::Date => Value::text("2020-01-02"),
+        Kind::Datetime(digits) => Value::text(time(digits)),
+        Kind::Timestamp(digits) => Value::text(time(digits) + "Z"),
+        _ => Value::text("a"),
     }
 }
 

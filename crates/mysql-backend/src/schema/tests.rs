@@ -96,7 +96,7 @@ fn a_stale_table_stays_stale() {
 fn local_time_needs_the_offset_of_the_system_time_zone() {
     let mut schema = schema();
     let filled = |outcome: Outcome| outcome.changes[0].origins.last().cloned();
-    let text = |text: &str| Some(Origin::Filled(Value::Text(text.to_owned())));
+    let text = |text: &str| Some(Origin::Filled(Value::text(text)));
     let timestamp = run(&mut schema, "ALTER TABLE t ADD b TIMESTAMP DEFAULT NOW()");
     assert_eq!(filled(timestamp), text("1970-01-02T00:00:00Z"));
     assert_eq!(filled(run(&mut schema, "ALTER TABLE t ADD c DATETIME DEFAULT NOW()")), None);

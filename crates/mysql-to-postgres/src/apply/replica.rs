@@ -11,7 +11,7 @@ use plimsoll_mysql_backend::feed::{self, Committed, Step};
 use plimsoll_mysql_backend::seed::message::Cursor;
 use plimsoll_node::explain::{Code, Coded};
 use tokio::time::Instant;
-use wal::{LogReader, Lsn};
+use wal::{LogReader, Lsn, Record};
 
 use super::binding::Hints;
 use super::effects::{Cascade, Orphans};
@@ -296,22 +296,22 @@ impl Replica {
             {
                 return Err(Error::OtherHistory);
             }
-            None => (Committed::new(self.log.clone(), start.lsn, start.unfinished), None),
+            None => (Committed::new(self.log.clone(), Some(start.lsn), start.unfinished), None),
         };
         let (started, mut count) = (Instant::now(), 0);
         let more = loop {
             let next = match ahead.take() {
                 Some(step) => Some(step),
-                None => reader.next(last)?,
+                None => reader.next(Some(last))?,
             };
             let Some(step) = next else { break false };
             // DDL takes exclusive locks, and may have to wait for them.
-            if step.is_ddl && count > 0 {
+            if step.is_ddl() && count > 0 {
                 ahead = Some(step);
                 break true;
             }
-            let is_ddl = step.is_ddl;
-            self.step(step, reader.unfinished()).await?;
+            let (is_ddl, changes) = (step.is_ddl(), reader.changes(&step)?);
+            self.step(step, changes, reader.unfinished()).await?;
             count += 1;
             if is_ddl || self.sent_bytes >= BATCH_BYTES || started.elapsed() >= BATCH_TIME {
                 break true;
@@ -324,27 +324,28 @@ impl Replica {
         Ok(more)
     }
 
-    async fn step(&mut self, step: Step, unfinished: Option<Lsn>) -> Result<(), Error> {
+    async fn step(&mut self, step: Step, changes: Option<Changes>, unfinished: Option<Lsn>) -> Result<(), Error> {
+        let Record { lsn, timestamp, .. } = step.record;
         let context = &mut self.catalog.schema.context;
         context.is_ahead =
-            self.staging.as_ref().is_some_and(|staging| Some(step.lsn) <= staging.read_until);
-        if step.starts_epoch {
+            self.staging.as_ref().is_some_and(|staging| Some(lsn) <= staging.read_until);
+        if step.starts_epoch() {
             // A new source may have another system time zone and version.
             (context.system_utc_offset, context.system_zone_is_outdated) = (None, true);
             self.zone = ZoneCheck::default();
             context.version = if context.mariadb { context.version } else { 0 };
             self.catalog.touch(None);
         }
-        if step.has_new_server && self.catalog.schema.context.lacks_row_metadata {
+        if step.has_new_server() && self.catalog.schema.context.lacks_row_metadata {
             self.read_definitions_again("another server is the source".to_owned());
         }
-        if step.is_gap {
+        if step.is_gap() {
             self.doubt_all("the log has a gap").await?;
             self.read_definitions_again("the log has a gap".to_owned());
-        } else if let Some(changes) = step.changes {
-            self.transaction(step.lsn, changes).await?;
+        } else if let Some(changes) = changes {
+            self.transaction(lsn, changes).await?;
         }
-        self.position = Some(Position { lsn: step.lsn, timestamp: step.timestamp, unfinished });
+        self.position = Some(Position { lsn, timestamp, unfinished });
         Ok(())
     }
 

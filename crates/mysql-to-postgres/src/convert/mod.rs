@@ -191,7 +191,7 @@ mod tests {
 
     fn converted(text: &str, kind: &Kind, to: Type) -> Result<String, Option<Type>> {
         let mut out = Vec::new();
-        convert(&Value::Text(text.to_owned()), kind, to, &mut out).map_err(|unfit| unfit.better)?;
+        convert(&Value::text(text), kind, to, &mut out).map_err(|unfit| unfit.better)?;
         Ok(String::from_utf8(out).unwrap())
     }
 

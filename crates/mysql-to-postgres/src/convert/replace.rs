@@ -11,13 +11,13 @@ use crate::schema::{Kind, TableName};
 pub(super) fn replacement(value: &Value, kind: &Kind, to: Type) -> Option<Value> {
     let text = match (value, kind) {
         (Value::Text(_), Kind::Date | Kind::Datetime(_)) => {
-            return Some(Value::Text("0000-00-00".to_owned()));
+            return Some(Value::text("0000-00-00"));
         }
-        (Value::Text(text), _) => text.clone(),
+        (Value::Text(text), _) => text.to_string(),
         (Value::Document(document), _) => document.to_string(),
         _ => return None,
     };
-    Some(Value::Text(match to {
+    Some(Value::text(match to {
         // An escaped backslash may be followed by `u0000`.
         Type::Jsonb => text
             .split(r"\\")

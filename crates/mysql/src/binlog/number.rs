@@ -1,8 +1,6 @@
 //! Whole numbers and DECIMAL, as digits.
 
-use std::fmt::Write;
-
-use super::{ColumnType, decimal_len};
+use super::{ColumnType, Digits, decimal_len};
 
 /// Little-endian, of up to 8 bytes, with its sign.
 pub fn signed(bytes: &[u8]) -> Option<i64> {
@@ -12,18 +10,15 @@ pub fn signed(bytes: &[u8]) -> Option<i64> {
 }
 
 /// Little-endian, of up to 8 bytes.
+#[inline]
 pub fn unsigned(bytes: &[u8]) -> Option<u64> {
-    let mut all = [0; 8];
-    all.get_mut(..bytes.len())?.copy_from_slice(bytes);
-    Some(u64::from_le_bytes(all))
+    (bytes.len() <= 8).then(|| bytes.iter().rfold(0, |sum, &byte| sum << 8 | u64::from(byte)))
 }
 
 /// Big-endian, of up to 8 bytes.
+#[inline]
 pub fn big_endian(bytes: &[u8]) -> Option<u64> {
-    let mut all = [0; 8];
-    let start = all.len().checked_sub(bytes.len())?;
-    all.get_mut(start..)?.copy_from_slice(bytes);
-    Some(u64::from_be_bytes(all))
+    (bytes.len() <= 8).then(|| bytes.iter().fold(0, |sum, &byte| sum << 8 | u64::from(byte)))
 }
 
 /// Nine digits in four bytes, what is left over at either end in fewer.
@@ -32,7 +27,7 @@ const BYTES: [usize; GROUP + 1] = [0, 1, 1, 2, 2, 3, 3, 4, 4, 4];
 
 /// The digits of a DECIMAL as the server prints them. `None` if the bytes are malformed. The low byte of the type's
 /// meta is the precision, and the high byte the scale.
-pub fn decimal(kind: ColumnType, bytes: &[u8]) -> Option<String> {
+pub fn decimal<T: for<'a> From<&'a str>>(kind: ColumnType, bytes: &[u8]) -> Option<T> {
     let (precision, scale) = (usize::from(kind.meta & 0xff), usize::from(kind.meta >> 8));
     if decimal_len(kind.meta)? != bytes.len() {
         return None;
@@ -40,29 +35,34 @@ pub fn decimal(kind: ColumnType, bytes: &[u8]) -> Option<String> {
     let positive = bytes.first()? & 0x80 != 0;
     // The sign bit is inverted, and so are all bits of a negative number.
     let mask = if positive { 0 } else { 0xff };
-    let mut plain: Vec<u8> = bytes.iter().map(|byte| byte ^ mask).collect();
-    *plain.first_mut()? ^= 0x80;
-    let whole = precision.checked_sub(scale)?;
-    let mut at = 0;
-    let mut digits = String::with_capacity(precision + 3);
-    let groups = [whole % GROUP].into_iter().chain((0..whole / GROUP).map(|_| GROUP));
-    let fraction = (0..scale / GROUP).map(|_| GROUP).chain([scale % GROUP]);
-    for count in groups.chain(fraction).filter(|&count| count > 0) {
-        let len = *BYTES.get(count)?;
-        let value = big_endian(plain.get(at..at + len)?)?;
-        at += len;
-        let start = digits.len();
-        write!(digits, "{value:0count$}").ok()?;
-        if digits.len() != start + count {
-            return None;
+    let mut plain = bytes.iter().zip(0..).map(|(byte, at)| byte ^ mask ^ if at == 0 { 0x80 } else { 0 });
+    let mut group = |count: usize| {
+        let value = plain.by_ref().take(BYTES[count]).fold(0, |sum, byte| sum << 8 | u64::from(byte));
+        Some(value).filter(|value| *value < 10_u64.pow(count as u32))
+    };
+    let (whole, mut digits, mut has_digit) = (precision - scale, Digits::default(), false);
+    if !positive {
+        digits.push(b'-');
+    }
+    for count in std::iter::once(whole % GROUP).chain(std::iter::repeat_n(GROUP, whole / GROUP)) {
+        let value = group(count)?;
+        if has_digit || value > 0 {
+            digits.number(value, if has_digit { count } else { 0 });
+            has_digit = true;
         }
     }
-    let (whole, fraction) = digits.split_at_checked(whole)?;
-    let whole = whole.trim_start_matches('0');
-    let sign = if positive { "" } else { "-" };
-    let whole = if whole.is_empty() { "0" } else { whole };
-    let point = if fraction.is_empty() { "" } else { "." };
-    Some(format!("{sign}{whole}{point}{fraction}"))
+    if !has_digit {
+        digits.push(b'0');
+    }
+    if scale > 0 {
+        digits.push(b'.');
+    }
+    for count in std::iter::repeat_n(GROUP, scale / GROUP).chain([scale % GROUP]) {
+        if count > 0 {
+            digits.number(group(count)?, count);
+        }
+    }
+    digits.text().map(T::from)
 }
 
 #[cfg(test)]
@@ -71,6 +71,7 @@ mod tests {
 
     #[test]
     fn decimals_as_the_manual_has_them() {
+        let decimal = decimal::<String>;
         let kind = ColumnType { code: 246, meta: 14 | 4 << 8 };
         let bytes = [0x81, 0x0d, 0xfb, 0x38, 0xd2, 0x04, 0xd2];
         assert_eq!(decimal(kind, &bytes).as_deref(), Some("1234567890.1234"));

@@ -1,13 +1,11 @@
 //! The change feed's format: one JSON object for each change.
 
-use std::borrow::Cow;
-use std::fmt::{self, Display, Formatter};
+use std::io::{self, Write};
 
 use plimsoll_node::wall_clock::Time;
 use serde::Serialize;
 use wal::{BinlogPosition, Gtid, Lsn, Timestamp, Transaction};
 
-use super::statement::is_dml;
 use super::{Change, Changes, Detail, Error, Operation, Row, RowChange, Table, Value};
 
 /// What all lines of a transaction have in common.
@@ -38,96 +36,125 @@ impl Envelope {
         }
     }
 
-    /// A line for each change, with the last one marked. `wanted` selects tables. Statements are always included.
-    pub fn lines<W>(
-        &self,
-        changes: Changes,
-        wanted: W,
-    ) -> impl Iterator<Item = Result<String, Error>>
-    where
-        W: FnMut(&Table) -> bool,
-    {
-        numbered(changes, wanted).map(|one| Ok(Line::new(self, &one?)?.to_string()))
+}
+
+/// What consecutive lines begin with. A line is this, [`Opening::write`]'s fields, further [`field`]s and `}`.
+#[derive(Debug)]
+pub struct Opening(Vec<u8>);
+
+impl Opening {
+    /// `fields` is a struct.
+    pub fn new(fields: &impl Serialize) -> Opening {
+        let mut json = Vec::with_capacity(256);
+        serde_json::to_writer(&mut json, fields).expect("plain data, written to memory");
+        json.pop();
+        json.extend_from_slice(b",\"index\":");
+        Opening(json)
+    }
+
+    /// Begins a line. `plimsoll tail` relies on the order of these fields.
+    #[inline]
+    pub fn write(&self, (index, last): (u64, bool), op: &str, out: &mut impl Write) -> io::Result<()> {
+        out.write_all(&self.0)?;
+        out.write_all(itoa::Buffer::new().format(index).as_bytes())?;
+        out.write_all(if last { b",\"last\":true,\"op\":\"" } else { b",\"last\":false,\"op\":\"" })?;
+        out.write_all(op.as_bytes())?;
+        out.write_all(b"\"")
     }
 }
 
-/// A line; `schemas/change.schema.json`.
-#[derive(Debug, Clone, Serialize)]
-pub struct Line<'a> {
-    #[serde(flatten)]
-    envelope: &'a Envelope,
-    index: u64,
-    last: bool,
-    op: Op,
-    table: Option<TableName<'a>>,
-    before: Option<&'a Row>,
-    after: Option<&'a Row>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<Vec<&'a str>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    metadata: Option<Detail>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    default_database: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    statement: Option<Cow<'a, str>>,
+/// Appends a field to a line. Its name needs no escapes.
+pub fn field(name: &str, value: &impl Serialize, out: &mut impl Write) -> io::Result<()> {
+    write!(out, ",\"{name}\":")?;
+    Ok(serde_json::to_writer(out, value)?)
 }
 
-#[derive(Debug, Clone, Copy, Serialize)]
-#[serde(rename_all = "snake_case")]
-enum Op {
-    /// DML in statement format.
-    Statement,
-    #[serde(untagged)]
-    Known(Operation),
+/// A table in a line.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct NamedTable {
+    pub database: String,
+    pub name: String,
 }
 
-#[derive(Debug, Clone, Copy, Serialize)]
-struct TableName<'a> {
-    database: &'a str,
-    name: &'a str,
+impl From<(String, String)> for NamedTable {
+    fn from((database, name): (String, String)) -> NamedTable {
+        NamedTable { database, name }
+    }
 }
 
-impl<'a> Line<'a> {
-    /// Fails with [`Error::Unrepresentable`] if the binlog does not say whether a value is signed.
-    pub fn new(envelope: &'a Envelope, one: &'a Numbered) -> Result<Line<'a>, Error> {
-        let mut line = Line {
-            envelope,
-            index: one.index,
-            last: one.last,
-            op: Op::Known(Operation::Ddl),
-            table: None,
-            before: None,
-            after: None,
-            key: None,
-            metadata: None,
-            default_database: None,
-            statement: None,
-        };
-        match &one.change {
-            Change::Row(row) => {
-                check_integers(row)?;
-                let table = &row.table;
-                line.op = Op::Known(row.operation);
-                line.table = Some(TableName { database: &table.database, name: &table.name });
-                (line.before, line.after) = (row.before.as_ref(), row.after.as_ref());
-                line.metadata = Some(table.detail).filter(|detail| *detail != Detail::Full);
-                let names = table.key.iter().filter_map(|&index| table.columns.get(index));
-                let names: Vec<&str> = names.map(|column| column.name.as_str()).collect();
-                line.key = Some(names).filter(|names| !names.is_empty());
-            }
-            Change::Statement { database, text, event } => {
-                if is_dml(text, event) {
-                    line.op = Op::Statement;
-                }
-                line.default_database = Some(database);
-                line.statement = Some(super::credentials::hide(text, event));
-            }
+/// The parts of a line that are the same for all rows of a table.
+#[derive(Debug)]
+pub struct RowFormat {
+    /// `,"table":{…},"before":`
+    table: Vec<u8>,
+    /// `,"name":` for each column.
+    columns: Vec<Vec<u8>>,
+    /// `key` and `metadata`.
+    ending: Vec<u8>,
+}
+
+impl RowFormat {
+    pub fn new(table: &Table) -> RowFormat {
+        let name = NamedTable { database: table.database.clone(), name: table.name.clone() };
+        let key = table.key.iter().filter_map(|&index| table.columns.get(index));
+        let key: Vec<&str> = key.map(|column| column.name.as_str()).collect();
+        let mut ending = String::new();
+        if !key.is_empty() {
+            ending += &format!(",\"key\":{}", json(&key));
         }
-        Ok(line)
+        if table.detail != Detail::Full {
+            ending += &format!(",\"metadata\":{}", json(&table.detail));
+        }
+        RowFormat {
+            table: format!(",\"table\":{},\"before\":", json(&name)).into(),
+            columns: table.columns.iter().map(|it| format!(",{}:", json(&it.name)).into()).collect(),
+            ending: ending.into(),
+        }
+    }
+
+    /// Appends the fields from `table` on.
+    #[inline]
+    pub fn write(&self, before: Option<&Row>, after: Option<&Row>, out: &mut impl Write) -> io::Result<()> {
+        out.write_all(&self.table)?;
+        self.image(before, out)?;
+        out.write_all(b",\"after\":")?;
+        self.image(after, out)?;
+        out.write_all(&self.ending)
+    }
+
+    fn image(&self, row: Option<&Row>, out: &mut impl Write) -> io::Result<()> {
+        let Some(row) = row else { return out.write_all(b"null") };
+        out.write_all(b"{")?;
+        let mut comma = 1;
+        for (index, value) in &row.values {
+            let Some(name) = self.columns.get(*index) else { continue };
+            out.write_all(&name[std::mem::take(&mut comma)..])?;
+            value.write_json(out)?;
+        }
+        out.write_all(b"}")
     }
 }
 
-fn check_integers(row: &RowChange) -> Result<(), Error> {
+fn json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("plain data, written to memory")
+}
+
+impl Operation {
+    /// As in a line.
+    pub fn name(self) -> &'static str {
+        match self {
+            Operation::Insert => "insert",
+            Operation::Update => "update",
+            Operation::Delete => "delete",
+        }
+    }
+}
+
+/// Fails with [`Error::Unrepresentable`] if the binlog does not say whether a value is signed.
+pub fn check_integers(row: &RowChange) -> Result<(), Error> {
+    if row.table.detail != Detail::Absent {
+        return Ok(());
+    }
     let mut values = row.before.iter().chain(&row.after).flat_map(|image| &image.values);
     let found = values.find(|(_, value)| matches!(value, Value::Ambiguous { .. }));
     let Some(column) = found.and_then(|(index, _)| row.table.columns.get(*index)) else {
@@ -142,13 +169,6 @@ fn check_integers(row: &RowChange) -> Result<(), Error> {
     Err(Error::Unrepresentable { what })
 }
 
-impl Display for Line<'_> {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        // Maps with text keys and finite numbers: nothing that could fail.
-        f.write_str(&serde_json::to_string(self).map_err(|_| fmt::Error)?)
-    }
-}
-
 /// A change and its index in its transaction.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Numbered {
@@ -159,24 +179,9 @@ pub struct Numbered {
     pub last: bool,
 }
 
-/// The changes that are `wanted`, numbered; statements always are. One is read ahead, to know the last.
-pub fn numbered<W>(changes: Changes, mut wanted: W) -> impl Iterator<Item = Result<Numbered, Error>>
-where
-    W: FnMut(&Table) -> bool,
-{
-    numbered_where(changes, move |change| match change {
-        Change::Row(row) => wanted(&row.table),
-        Change::Statement { .. } => true,
-    })
-}
-
-/// As [`numbered`], but `wanted` also chooses among the statements.
-pub fn numbered_where(
-    changes: Changes,
-    mut wanted: impl FnMut(&Change) -> bool,
-) -> impl Iterator<Item = Result<Numbered, Error>> {
-    let wanted = move |change: &Result<Change, Error>| change.as_ref().map_or(true, &mut wanted);
-    let mut changes = changes.filter(wanted).peekable();
+/// The changes, numbered. One is read ahead, to know the last.
+pub fn numbered(changes: Changes) -> impl Iterator<Item = Result<Numbered, Error>> {
+    let mut changes = changes.peekable();
     let mut index = 0..;
     std::iter::from_fn(move || {
         let change = match changes.next()? {

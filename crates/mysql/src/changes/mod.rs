@@ -1,6 +1,6 @@
 //! Decodes a transaction's raw events into changes with column names and typed values. Pure.
 //!
-//! Each [`Change`] is a row's before and after image, or a statement. [`Line`] is its form for consumers
+//! Each [`Change`] is a row's before and after image, or a statement. [`line`] writes its form for consumers
 //! (`schemas/change.md`, `schemas/change.schema.json`). Rows that the transaction rolled back are left out.
 //!
 //! Malformed input causes an error, never a panic. An event that is not understood is an error, and is never skipped
@@ -10,7 +10,6 @@
 //! Column names, signedness, character sets and the labels of ENUM and SET come from the table maps, depending on
 //! `binlog_row_metadata`. [`Detail`] says how much they had.
 
-mod cascade;
 mod charset_tables;
 pub mod credentials;
 mod declared;
@@ -18,7 +17,7 @@ pub mod defined;
 mod error;
 pub mod json;
 mod legacy_charset;
-mod line;
+pub mod line;
 mod outline;
 mod query_event;
 mod savepoint;
@@ -31,22 +30,22 @@ mod table_metadata;
 mod temporal;
 #[cfg(test)]
 mod tests;
+mod text;
 mod transaction;
 mod value;
 
 pub use crate::charset::charset_of_collation;
-pub use cascade::CascadeSigns;
 pub use declared::DeclaredColumns;
 pub use error::Error;
 pub use json::{DECIMAL, Difference, Json};
 pub use legacy_charset::decode_legacy;
-pub use line::numbered_where;
-pub use line::{Envelope, Line, Numbered, numbered};
+pub use line::{Envelope, Numbered, numbered};
 pub use savepoint::may_set_savepoint;
 pub use statement_text::THREAD_SPECIFIC;
 pub use table::{Column, Detail, Dialect, Table};
 pub use temporal::{clock, day};
-pub use transaction::{Change, Changes, Operation, Row, RowChange, xid};
+pub use text::Text;
+pub use transaction::{Change, Changes, Operation, Row, RowChange, TableCache, xid};
 pub use value::Value;
 
 /// A compressed event may not expand beyond the size that the source could have held.

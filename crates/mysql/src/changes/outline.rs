@@ -1,5 +1,5 @@
 //! What must be known about a transaction before its first change is delivered: which rows it rolled
-//! back, whether it has DML in statement format, and whether it may have cascaded.
+//! back, and whether it has DML in statement format.
 //!
 //! A server normally removes rolled-back events from its binlog cache. After a change to a
 //! non-transactional or temporary table it keeps them, and logs `ROLLBACK TO` or `ROLLBACK`. Row events of
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use wal::TransactionClass;
 
 use super::statement::{excerpt, is_dml, query_body};
-use super::{CascadeSigns, Dialect, EXPANDED_MAX, Error, savepoint, statement_text};
+use super::{Dialect, EXPANDED_MAX, Error, savepoint, statement_text};
 use crate::binlog::{
     Event, EventKind, QueryEvent, QueryRole, RowsEvent, events, expand_compressed, expand_payload,
 };
@@ -30,14 +30,13 @@ const ROLLBACKS_MAX: usize = 1 << 20;
 pub(super) struct Outline {
     /// Rolled-back row events, numbered from 0. Sorted and disjoint.
     undone: Vec<Range<u64>>,
-    /// The start of the first DML statement.
-    pub first_dml: Option<String>,
+    /// It has DML in statement format.
+    pub has_dml: bool,
     /// Whether it has a `ROLLBACK` or `ROLLBACK TO`.
     pub rolls_back: bool,
     /// Keys of the savepoints that were set more than once before a `ROLLBACK TO` that may be the client's. The
     /// last one is taken, which is wrong if a trigger or stored function set it.
     pub reused_savepoints: BTreeSet<String>,
-    pub cascades: CascadeSigns,
 }
 
 /// A statement's position in its transaction.
@@ -66,7 +65,7 @@ impl Outline {
     {
         let mut outline = Outline::default();
         let (mut targets, mut rollbacks, mut whole) = (HashMap::new(), 0, false);
-        outline.cascades = statements(open()?, dialect, |_, event, query| {
+        statements(open()?, dialect, |_, event, query| {
             match query.role() {
                 QueryRole::Rollback => whole = true,
                 QueryRole::RollbackTo if rollbacks == ROLLBACKS_MAX => {
@@ -78,10 +77,10 @@ impl Outline {
                     targets.insert(savepoint::key(query.text), None);
                 }
                 QueryRole::Other if provider::is_statement(query.text, query.database) => {}
-                QueryRole::Other | QueryRole::CreateTable if outline.first_dml.is_none() => {
+                QueryRole::Other | QueryRole::CreateTable if !outline.has_dml => {
                     let text =
                         statement_text::decode(event, query, TransactionClass::Rows, dialect);
-                    outline.first_dml = is_dml(&text, event).then(|| excerpt(&text));
+                    outline.has_dml = is_dml(&text, event);
                 }
                 _ => {}
             }
@@ -141,21 +140,15 @@ impl Outline {
     }
 }
 
-/// Calls `visit` for each statement. Returns the signs of cascades in the other events.
+/// Calls `visit` for each statement.
 fn statements(
     chunks: impl Iterator<Item = Result<Bytes, Error>>,
     dialect: Dialect,
     mut visit: impl FnMut(StatementPosition, &Event, &QueryEvent<'_>) -> Result<(), Error>,
-) -> Result<CascadeSigns, Error> {
+) -> Result<(), Error> {
     let (checksum, mut position) = (dialect.checksum, StatementPosition::default());
-    let mut cascades = CascadeSigns::default();
     let mut take = |event: Event| {
-        if event.header.kind == EventKind::TABLE_MAP {
-            cascades.table_map(event);
-            return Ok(());
-        }
         if event.header.kind.is_rows() {
-            cascades.rows(&event, checksum)?;
             // The flags follow the table id, and are never compressed.
             let ends = |&flags: &u8| u16::from(flags) & RowsEvent::STATEMENT_END != 0;
             let nested = !event.body(checksum)?.get(6).is_none_or(ends);
@@ -183,5 +176,5 @@ fn statements(
             }
         }
     }
-    Ok(cascades)
+    Ok(())
 }

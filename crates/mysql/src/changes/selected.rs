@@ -200,17 +200,19 @@ fn convert(column: &Column, bytes: Vec<u8>) -> Option<Value> {
             year if width == 2 => 1900 + year,
             year => year,
         }),
-        BIGINT => Value::Text(text.parse::<i128>().ok()?.to_string()),
+        BIGINT => value::digits(text.parse::<i128>().ok()?),
         FLOAT => Value::Float(text.parse::<f64>().ok()? as f32),
         DOUBLE => Value::Double(text.parse().ok()?),
-        BIT => Value::Text(format!("{:0width$b}", text.parse::<u64>().ok()?)),
-        DECIMAL => Value::Text(match text.trim_start_matches('0') {
-            rest if rest.is_empty() || rest.starts_with('.') => format!("0{rest}"),
-            rest => rest.to_owned(),
-        }),
-        DATETIME => Value::Text(text.replace(' ', "T")),
-        TIMESTAMP => Value::Text(text.replace(' ', "T") + "Z"),
-        _ => Value::Text(text),
+        BIT => Value::text(format!("{:0width$b}", text.parse::<u64>().ok()?)),
+        DECIMAL => match text.trim_start_matches('0') {
+            rest if rest.is_empty() || rest.starts_with('.') => Value::text(format!("0{rest}")),
+            rest => Value::text(rest),
+        },
+        DATETIME | TIMESTAMP => {
+            let (day, clock) = text.split_once(' ')?;
+            Value::text([day, "T", clock, if column.kind.code == TIMESTAMP { "Z" } else { "" }].concat())
+        }
+        _ => Value::text(text),
     })
 }
 
@@ -219,11 +221,11 @@ fn labeled(column: &Column, number: &[u8], label: &[u8]) -> Option<Value> {
     let label = column.label(label).filter(|_| !column.verbatim);
     Some(match (column.kind.code, label) {
         (ENUM, None) => Value::Integer(i64::try_from(number).ok()?),
-        (_, None) => Value::Text(number.to_string()),
+        (_, None) => Value::text(number.to_string()),
         // The server prints no comma after a leading member with the empty label.
         (SET, Some(label)) if label.split(',').count() < number.count_ones() as usize => {
-            Value::Text(format!(",{label}"))
+            Value::text(format!(",{label}"))
         }
-        (_, Some(label)) => Value::Text(label),
+        (_, Some(label)) => Value::text(label),
     })
 }

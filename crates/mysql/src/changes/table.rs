@@ -66,6 +66,16 @@ pub struct Column {
 }
 
 impl Column {
+    /// Whether `bytes` are their own text, if they are valid UTF-8.
+    #[inline]
+    pub(super) fn is_utf8(&self, bytes: &[u8]) -> bool {
+        self.charset.is_some_and(|charset| {
+            charset.is_utf8()
+                || !self.verbatim && charset.extends_ascii() && bytes.is_ascii()
+                    && (self.convert_charsets || charset.text(b"").is_some())
+        })
+    }
+
     /// `bytes` as text, if the column's character set is known and is converted.
     pub(super) fn text(&self, bytes: &[u8]) -> Option<String> {
         let charset = self.charset?;

@@ -2,6 +2,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use wal::{BinlogPosition, Lsn, Timestamp, Transaction, TransactionClass};
 
+use super::line::{Opening, RowFormat, check_integers};
 use super::*;
 use crate::binlog::{Checksum, Event, EventHeader, EventKind, events};
 
@@ -41,7 +42,15 @@ fn each_line(of: &Transaction, mariadb: bool) -> Result<Vec<Result<String, Error
     let dialect = Dialect { checksum: Checksum::Crc32, mariadb };
     let timestamp = Timestamp::new(7, 1).unwrap();
     let envelope = Envelope::new("token".to_owned(), Lsn::FIRST, timestamp, of);
-    Ok(envelope.lines(Changes::of(of, dialect)?, |_| true).collect())
+    let line = |one: Result<Numbered, Error>| {
+        let Numbered { change: Change::Row(row), index, last } = one? else { unreachable!() };
+        check_integers(&row)?;
+        let mut line = Vec::new();
+        Opening::new(&envelope).write((index, last), row.operation.name(), &mut line).unwrap();
+        RowFormat::new(&row.table).write(row.before.as_ref(), row.after.as_ref(), &mut line).unwrap();
+        Ok(String::from_utf8(line).unwrap() + "}")
+    };
+    Ok(numbered(Changes::of(of, dialect)?).map(line).collect())
 }
 
 #[test]
@@ -67,26 +76,14 @@ fn the_corpus_is_decoded_into_lines() {
 }
 
 #[test]
-fn tables_are_chosen_and_the_last_line_is_marked() {
-    let (file, mariadb) = CORPUS[0];
-    let one = transaction(&rows_of(file));
-    let dialect = Dialect { checksum: Checksum::Crc32, mariadb };
-    let envelope = Envelope::new(String::new(), Lsn::FIRST, Timestamp::new(7, 1).unwrap(), &one);
-    let mut names = Vec::new();
-    for change in Changes::of(&one, dialect).unwrap() {
-        if let Change::Row(row) = change.unwrap() {
-            names.push(row.table.display());
-        }
+fn tables_of_an_earlier_transaction_give_the_same_changes() {
+    for (file, mariadb) in CORPUS {
+        let (one, dialect) = (transaction(&rows_of(file)), Dialect { checksum: Checksum::Crc32, mariadb });
+        let mut first = Changes::of(&one, dialect).unwrap();
+        let expected: Vec<Change> = first.by_ref().map(Result::unwrap).collect();
+        let again = Changes::of(&one, dialect).unwrap().with_tables(first.take_tables());
+        assert_eq!(again.map(Result::unwrap).collect::<Vec<_>>(), expected);
     }
-    let wanted = names[0].clone();
-    let count = names.iter().filter(|name| **name == wanted).count();
-    assert!(count < names.len());
-    let lines =
-        envelope.lines(Changes::of(&one, dialect).unwrap(), |table| table.display() == wanted);
-    let lines: Vec<String> = lines.map(|line| line.unwrap()).collect();
-    assert_eq!(lines.len(), count);
-    assert!(lines.last().unwrap().contains("\"last\":true"));
-    assert!(!lines.iter().rev().skip(1).any(|line| line.contains("\"last\":true")));
 }
 
 #[test]

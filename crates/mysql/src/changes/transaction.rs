@@ -10,10 +10,11 @@ use wal::{Transaction, TransactionClass};
 use super::outline::Outline;
 use super::statement::{excerpt, is_dml, query_body};
 use super::{
-    CascadeSigns, DeclaredColumns, Dialect, EXPANDED_MAX, Error, Table, Value, statement_text,
+    DeclaredColumns, Dialect, EXPANDED_MAX, Error, Table, Value, statement_text,
 };
+use crate::binlog::reader::Reader;
 use crate::binlog::{
-    Cell, Checksum, Event, EventKind, Events, Image, QueryEvent, QueryRole, RowsEvent, TableMap,
+    Checksum, Event, EventKind, Events, Image, QueryEvent, QueryRole, RowsEvent, TableMap,
     XaPrepare, events, expand_compressed, expand_payload, is_compressed, xid_of_statement,
 };
 use crate::provider;
@@ -39,8 +40,6 @@ pub enum Operation {
     Insert,
     Update,
     Delete,
-    /// A statement, not a row.
-    Ddl,
 }
 
 /// A row's change. It has at least one image.
@@ -86,20 +85,27 @@ pub struct Changes {
     dialect: Dialect,
     /// The innermost last: a payload holds events of its own.
     events: Vec<Events>,
-    /// `None` for a table whose rows are not wanted.
-    tables: HashMap<u64, Option<Arc<Table>>>,
-    /// The rows event that is being walked through, and where its next row begins.
-    rows: Option<(Event, usize)>,
+    tables: TableCache,
+    /// The rows event that is being walked through, its table, and where its next row begins.
+    rows: Option<(Event, Arc<Table>, usize)>,
     /// Row events so far.
     row_events: u64,
     /// `None` if the transaction could not be read ahead.
     outline: Option<Outline>,
     report_statements: bool,
+    wants_rows: bool,
     verbatim: bool,
     convert_charsets: bool,
     declared: Option<Arc<dyn DeclaredColumns>>,
     more: More,
 }
+
+/// Each table map's bytes and its decoded table, by table id. The table is `None` if its rows are not wanted.
+#[derive(Debug, Default)]
+pub struct TableCache(HashMap<u64, (Box<[u8]>, Option<Arc<Table>>)>);
+
+/// A server gives a table a new id each time that it opens it.
+const CACHED_TABLES_MAX: usize = 8192;
 
 /// The remaining chunks.
 struct More(Box<dyn Iterator<Item = Result<Bytes, Error>> + Send>);
@@ -145,11 +151,12 @@ impl Changes {
             class: TransactionClass::Rows,
             dialect,
             events: Vec::new(),
-            tables: HashMap::new(),
+            tables: TableCache::default(),
             rows: None,
             row_events: 0,
             outline: None,
             report_statements: false,
+            wants_rows: true,
             verbatim: false,
             convert_charsets: false,
             declared: None,
@@ -174,6 +181,11 @@ impl Changes {
         Changes { report_statements, ..self }
     }
 
+    /// Only the statements.
+    pub fn without_rows(self) -> Changes {
+        Changes { wants_rows: false, ..self }
+    }
+
     /// The same with what only the tables' definitions say about their columns.
     pub fn with_declared_columns(self, declared: Arc<dyn DeclaredColumns>) -> Changes {
         Changes { declared: Some(declared), ..self }
@@ -185,22 +197,28 @@ impl Changes {
         self.outline.iter().flat_map(|outline| &outline.reused_savepoints).map(String::as_str)
     }
 
-    /// The start of the transaction's first DML in statement format, quoted.
-    pub fn first_dml(&self) -> Option<&str> {
-        self.outline.as_ref()?.first_dml.as_deref()
+    /// Whether the transaction has DML in statement format. `false` if it was not read ahead.
+    pub fn has_dml(&self) -> bool {
+        self.outline.as_ref().is_some_and(|outline| outline.has_dml)
     }
 
-    /// `None` if the transaction was not read ahead.
-    pub fn cascade_signs(&self) -> Option<&CascadeSigns> {
-        self.outline.as_ref().map(|outline| &outline.cascades)
+    /// The same with the tables of earlier transactions, which were read with the same options and definitions.
+    pub fn with_tables(self, tables: TableCache) -> Changes {
+        if tables.0.len() < CACHED_TABLES_MAX { Changes { tables, ..self } } else { self }
+    }
+
+    /// Takes the tables that were decoded so far. Call it only between statements.
+    pub fn take_tables(&mut self) -> TableCache {
+        std::mem::take(&mut self.tables)
     }
 
     fn step(&mut self) -> Result<Option<Change>, Error> {
         loop {
-            if let Some((event, offset)) = self.rows.take()
-                && let Some(change) = self.row(event, offset)?
-            {
-                return Ok(Some(change));
+            if let Some((event, table, offset)) = &mut self.rows {
+                match row(event, self.dialect.checksum, table, offset)? {
+                    Some(change) => return Ok(Some(Change::Row(change))),
+                    None => self.rows = None,
+                }
             }
             let Some(innermost) = self.events.last_mut() else {
                 let Some(piece) = self.more.0.next() else { return Ok(None) };
@@ -230,15 +248,18 @@ impl Changes {
                 self.events.push(events(&inner));
             }
             EventKind::TABLE_MAP => {
-                let map = TableMap::decode(event.body(self.dialect.checksum)?)?;
-                let known = self.tables.get(&map.table_id).and_then(Option::as_ref);
-                if known.is_none_or(|known| known.map != map) {
-                    self.tables.insert(map.table_id, self.table(map)?);
+                let body = event.body(self.dialect.checksum)?;
+                let id = Reader::new(body, "TABLE_MAP").uint(6)?;
+                if self.tables.0.get(&id).is_none_or(|(known, _)| **known != *body) {
+                    let table = self.table(TableMap::decode(body)?)?;
+                    self.tables.0.insert(id, (body.into(), table));
                 }
             }
             kind if kind.is_rows() => {
                 let undone = |outline: &Outline| outline.is_undone(self.row_events);
-                self.rows = (!self.outline.as_ref().is_some_and(undone)).then_some((event, 0));
+                if !self.outline.as_ref().is_some_and(undone) {
+                    self.rows = self.table_of(&event)?.map(|table| (event, table, 0));
+                }
                 self.row_events += 1;
             }
             EventKind::QUERY | EventKind::EXECUTE_LOAD_QUERY => return self.query(&event),
@@ -268,7 +289,8 @@ impl Changes {
 
     fn table(&self, map: TableMap) -> Result<Option<Arc<Table>>, Error> {
         let (declared, text) = (self.declared.as_deref(), String::from_utf8_lossy);
-        if provider::is_table(&map.database, &map.table)
+        if !self.wants_rows
+            || provider::is_table(&map.database, &map.table)
             || declared.is_some_and(|it| !it.wants_rows(&text(&map.database), &text(&map.table)))
         {
             return Ok(None);
@@ -282,7 +304,7 @@ impl Changes {
         let query = QueryEvent::decode(&body)?;
         // Rolled-back rows are left out, but a statement may have had effects that no rollback undoes.
         let has_savepoints = self.outline.as_ref().is_none_or(|outline| {
-            self.report_statements && outline.rolls_back && outline.first_dml.is_some()
+            self.report_statements && outline.rolls_back && outline.has_dml
         });
         match query.role() {
             QueryRole::Begin
@@ -315,75 +337,60 @@ impl Changes {
         Ok(Some(statement(event, &query, text)))
     }
 
-    /// The row that begins at `offset`, with the rest of the event kept for later.
-    fn row(&mut self, event: Event, offset: usize) -> Result<Option<Change>, Error> {
-        let rows = RowsEvent::decode(event.header.kind, event.body(self.dialect.checksum)?)?;
-        let unknown = crate::binlog::Error::NoTableMap(rows.table_id);
-        let Some(table) = self.tables.get(&rows.table_id).ok_or(unknown)?.clone() else {
-            return Ok(None);
-        };
-        if let Some(declared) =
-            self.declared.as_deref().filter(|_| self.dialect.mariadb && offset == 0)
-        {
-            table.check_fractions(declared)?;
+    /// The table of a rows event, if its rows are wanted.
+    fn table_of(&self, event: &Event) -> Result<Option<Arc<Table>>, Error> {
+        let id = RowsEvent::decode(event.header.kind, event.body(self.dialect.checksum)?)?.table_id;
+        let (_, table) = self.tables.0.get(&id).ok_or(crate::binlog::Error::NoTableMap(id))?;
+        if let (Some(table), Some(declared), true) = (table, &self.declared, self.dialect.mariadb) {
+            table.check_fractions(&**declared)?;
         }
-        let mut reading =
-            Reading { table: &table, before: Vec::new(), images: Vec::new(), wrong: None };
-        let next = rows.row(&table.map, 0, offset, &mut |cell| reading.cell(cell))?;
-        let Reading { images, wrong, .. } = reading;
-        let Some(next) = next else { return Ok(None) };
-        if let Some(column) = wrong {
-            let (name, kind) = (column.name.clone(), column.kind.code);
-            return Err(Error::Value { table: table.display(), column: name, kind });
-        }
-        let flags = rows.flags;
-        let operation = match rows.kind {
-            kind if kind.is_update_rows() => Operation::Update,
-            kind if kind.is_delete_rows() => Operation::Delete,
-            _ => Operation::Insert,
-        };
-        let (mut before, mut after) = (Vec::new(), Vec::new());
-        for (image, index, value) in images {
-            match image {
-                Image::Before => before.push((index, value)),
-                Image::After => after.push((index, value)),
-            }
-        }
-        let row = |values| Row { table: Arc::clone(&table), values };
-        let before = (operation != Operation::Insert).then(|| row(before));
-        let after = (operation != Operation::Delete).then(|| row(after));
-        self.rows = Some((event, next));
-        Ok(Some(Change::Row(RowChange { table, flags, operation, before, after })))
+        Ok(table.clone())
     }
+}
+
+/// The row of `event` that begins at `offset`, which then points to the next one.
+fn row(
+    event: &Event,
+    checksum: Checksum,
+    table: &Arc<Table>,
+    offset: &mut usize,
+) -> Result<Option<RowChange>, Error> {
+    let rows = RowsEvent::decode(event.header.kind, event.body(checksum)?)?;
+    let operation = match rows.kind {
+        kind if kind.is_update_rows() => Operation::Update,
+        kind if kind.is_delete_rows() => Operation::Delete,
+        _ => Operation::Insert,
+    };
+    let image = |exists: bool| {
+        exists.then(|| Row { table: Arc::clone(table), values: Vec::with_capacity(table.columns.len()) })
+    };
+    let (mut before, mut after) = (image(operation != Operation::Insert), image(operation != Operation::Delete));
+    // The JSON documents of the before image, for differences.
+    let (mut documents, mut wrong) = (Vec::new(), None);
+    let next = rows.row(&table.map, 0, *offset, &mut |cell| {
+        let Some(column) = table.columns.get(cell.column) else { return };
+        let old = documents.iter().find(|(index, _)| *index == cell.column).map(|(_, bytes)| *bytes);
+        let image = if cell.image == Image::Before { &mut before } else { &mut after };
+        match (Value::read(column, table.detail, (&cell, &event.raw), old), image) {
+            (Some(value), Some(image)) => image.values.push((cell.column, value)),
+            _ => wrong = wrong.or(Some(column)),
+        }
+        if let (Image::Before, JSON, Some(bytes)) = (cell.image, column.kind.code, cell.value) {
+            documents.push((cell.column, bytes));
+        }
+    })?;
+    let Some(next) = next else { return Ok(None) };
+    if let Some(column) = wrong {
+        let (name, kind) = (column.name.clone(), column.kind.code);
+        return Err(Error::Value { table: table.display(), column: name, kind });
+    }
+    *offset = next;
+    Ok(Some(RowChange { table: Arc::clone(table), flags: rows.flags, operation, before, after }))
 }
 
 fn statement(event: &Event, query: &QueryEvent<'_>, text: String) -> Change {
     let database = String::from_utf8_lossy(query.database).into_owned();
     Change::Statement { database, text, event: event.clone() }
-}
-
-/// Collects the values of one row's cells.
-struct Reading<'a, 'b> {
-    table: &'a Table,
-    /// Bytes of the before image, for JSON differences.
-    before: Vec<(usize, &'b [u8])>,
-    images: Vec<(Image, usize, Value)>,
-    /// The first column that could not be read.
-    wrong: Option<&'a super::Column>,
-}
-
-impl<'b> Reading<'_, 'b> {
-    fn cell(&mut self, cell: Cell<'b>) {
-        let Some(column) = self.table.columns.get(cell.column) else { return };
-        let before = self.before.iter().find(|(index, _)| *index == cell.column);
-        match Value::read(column, self.table.detail, &cell, before.map(|(_, bytes)| *bytes)) {
-            Some(value) => self.images.push((cell.image, cell.column, value)),
-            None => self.wrong = self.wrong.or(Some(column)),
-        }
-        if let (Image::Before, JSON, Some(bytes)) = (cell.image, column.kind.code, cell.value) {
-            self.before.push((cell.column, bytes));
-        }
-    }
 }
 
 const JSON: u8 = 245;

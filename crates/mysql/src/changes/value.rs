@@ -1,14 +1,15 @@
 //! Decodes one cell of a row into the value that a consumer sees.
 
-use std::io::Read;
+use std::io::{self, Read, Write};
 
-use base64::Engine;
+use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use flate2::read::{DeflateDecoder, ZlibDecoder};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::json::{self, Difference, Json};
-use super::{Column, Detail, EXPANDED_MAX, temporal};
+use super::{Column, Detail, EXPANDED_MAX, Text, temporal};
 use crate::binlog::{Cell, number};
 use crate::charset::Charset;
 
@@ -19,7 +20,7 @@ pub enum Value {
     /// TINYINT to INT, YEAR, and an ENUM without labels: a number that every JSON parser can hold.
     Integer(i64),
     /// An integer with its highest bit set, where the binlog does not say whether the column is UNSIGNED.
-    /// People are shown both readings. A [`Line`](super::Line) refuses it.
+    /// People are shown both readings. A feed refuses it.
     Ambiguous {
         /// The value if the column is signed.
         signed: i64,
@@ -30,14 +31,14 @@ pub enum Value {
     Float(f32),
     /// DOUBLE, the same.
     Double(f64),
-    /// Text; BIGINT, DECIMAL, BIT, dates and times.
-    Text(String),
-    /// MySQL's JSON.
+    /// Text; BIGINT, DECIMAL, BIT, dates, times and MySQL's JSON, in the form that all destinations take.
+    Text(Text),
+    /// MySQL's JSON with its types, in a table that is read [verbatim](super::Changes::verbatim).
     Document(Json),
     /// Bytes, or text in a character set that is not converted.
     Bytes {
         /// As in the table.
-        bytes: Vec<u8>,
+        bytes: Bytes,
         /// The character set of text. `None` for binary data.
         charset: Option<&'static str>,
     },
@@ -56,12 +57,32 @@ pub enum Value {
 const UNKNOWN: &str = "unknown";
 
 impl Value {
-    /// Decodes a cell. `before` is the column's before image, for partial JSON updates. `None` if the bytes are
+    /// Appends it as JSON.
+    #[inline]
+    pub fn write_json(&self, out: &mut impl Write) -> io::Result<()> {
+        // Without an early exit, the compiler checks many bytes at once.
+        let escapes = |found, byte: &u8| found | (*byte < b' ') | (*byte == b'"') | (*byte == b'\\');
+        match self {
+            Value::Integer(number) => out.write_all(itoa::Buffer::new().format(*number).as_bytes()),
+            Value::Text(text) if !text.as_bytes().iter().fold(false, escapes) => {
+                out.write_all(b"\"")?;
+                out.write_all(text.as_bytes())?;
+                out.write_all(b"\"")
+            }
+            _ => Ok(serde_json::to_writer(out, self)?),
+        }
+    }
+
+    pub fn text(text: impl Into<Text>) -> Value {
+        Value::Text(text.into())
+    }
+
+    /// Decodes a cell of `event`. `before` is the column's before image, for partial JSON updates. `None` if the bytes are
     /// invalid for the type.
     pub(super) fn read(
         column: &Column,
         detail: Detail,
-        cell: &Cell<'_>,
+        (cell, event): (&Cell<'_>, &Bytes),
         before: Option<&[u8]>,
     ) -> Option<Value> {
         let Some(bytes) = cell.value else { return Some(Value::Null) };
@@ -77,8 +98,8 @@ impl Value {
                 Value::Integer(i64::try_from(number::unsigned(bytes)?).ok()?)
             }
             1 | 2 | 3 | 9 => Value::Integer(number::signed(bytes)?),
-            8 if column.unsigned => Value::Text(number::unsigned(bytes)?.to_string()),
-            8 => Value::Text(number::signed(bytes)?.to_string()),
+            8 if column.unsigned => digits(number::unsigned(bytes)?),
+            8 => digits(number::signed(bytes)?),
             4 => Value::Float(f32::from_le_bytes(bytes.try_into().ok()?)),
             5 => Value::Double(f64::from_le_bytes(bytes.try_into().ok()?)),
             13 => Value::Integer(match *bytes.first()? {
@@ -86,13 +107,21 @@ impl Value {
                 years => 1900 + i64::from(years),
             }),
             7 | 10..=12 | 14 | 17..=19 => Value::Text(temporal::text(kind, bytes)?),
-            16 => Value::Text(bits(kind.meta, bytes)?),
+            16 => Value::text(bits(kind.meta, bytes)?),
             242 => vector(bytes)?,
             245 if cell.partial => match before {
-                Some(before) => Value::Document(json::patch(json::document(before)?, bytes)?),
+                Some(before) => match json::patch(json::document(before)?, bytes)? {
+                    document if column.verbatim => Value::Document(document),
+                    document => Value::text(document.to_string()),
+                },
                 None => Value::Differences(json::differences(bytes)?),
             },
-            245 => Value::Document(json::document(bytes)?),
+            245 if column.verbatim => Value::Document(json::document(bytes)?),
+            245 => {
+                let mut text = Vec::with_capacity(2 * bytes.len());
+                json::write_text(bytes, &mut text)?;
+                Value::text(String::from_utf8(text).ok()?)
+            }
             246 => Value::Text(number::decimal(kind, bytes)?),
             247 => enumerated(column, number::unsigned(bytes)?)?,
             248 => set(column, number::unsigned(bytes)?)?,
@@ -101,18 +130,34 @@ impl Value {
             254 if column.charset.is_some_and(Charset::is_binary) => {
                 text(column, padded(kind.meta, bytes))
             }
-            15 | 249..=254 => text(column, bytes.to_vec()),
+            15 | 249..=254 if column.is_utf8(bytes) => match Text::within(event, bytes) {
+                Some(text) => Value::Text(text),
+                None => converted(column, event.slice_ref(bytes)),
+            },
+            15 | 249..=254 => converted(column, event.slice_ref(bytes)),
             _ => return None,
         })
     }
 }
 
+pub(super) fn digits(number: impl itoa::Integer) -> Value {
+    Value::text(itoa::Buffer::new().format(number))
+}
+
+/// The value of a string column.
+pub(super) fn text(column: &Column, bytes: Vec<u8>) -> Value {
+    match column.is_utf8(&bytes) {
+        true => String::from_utf8(bytes).map_or_else(|wrong| converted(column, wrong.into_bytes().into()), Value::text),
+        false => converted(column, bytes.into()),
+    }
+}
+
 /// Without a known character set, a value is text if it is all printable ASCII, which nearly all sets share. Otherwise
 /// it is bytes.
-pub(super) fn text(column: &Column, bytes: Vec<u8>) -> Value {
+fn converted(column: &Column, bytes: Bytes) -> Value {
     let charset = column.charset;
     let is_binary = charset.is_some_and(Charset::is_binary);
-    let text = match charset {
+    let text: Option<String> = match charset {
         Some(charset) if column.verbatim && !charset.is_utf8() => None,
         Some(_) => column.text(&bytes),
         None => {
@@ -121,7 +166,7 @@ pub(super) fn text(column: &Column, bytes: Vec<u8>) -> Value {
         }
     };
     match text {
-        Some(text) => Value::Text(text),
+        Some(text) => Value::text(text),
         None if is_binary => Value::Bytes { bytes, charset: None },
         None => Value::Bytes { bytes, charset: Some(charset.map_or(UNKNOWN, Charset::name)) },
     }
@@ -144,7 +189,7 @@ fn bits(meta: u16, bytes: &[u8]) -> Option<String> {
 pub(super) fn geometry(bytes: &[u8]) -> Option<Value> {
     // What MariaDB puts into existing rows for a new NOT NULL column.
     if bytes.is_empty() {
-        return Some(Value::Bytes { bytes: Vec::new(), charset: None });
+        return Some(Value::Bytes { bytes: Bytes::new(), charset: None });
     }
     let (srid, wkb) = bytes.split_first_chunk()?;
     Some(Value::Geometry { srid: u32::from_le_bytes(*srid), wkb: wkb.to_vec() })
@@ -161,17 +206,17 @@ fn enumerated(column: &Column, number: u64) -> Option<Value> {
     let Some(before) = number.checked_sub(1).filter(|_| !column.words.is_empty()) else {
         return match column.words.is_empty() {
             true => i64::try_from(number).ok().map(Value::Integer),
-            false => Some(Value::Text(String::new())),
+            false => Some(Value::text("")),
         };
     };
     let word = usize::try_from(before).ok().and_then(|before| column.words.get(before));
-    word.cloned().map(Value::Text)
+    word.map(|word| Value::text(word.as_str()))
 }
 
 /// The lowest bit is the first label. Without labels, the value is the number as text, because it may have 64 bits.
 fn set(column: &Column, bits: u64) -> Option<Value> {
     if column.words.is_empty() {
-        return Some(Value::Text(bits.to_string()));
+        return Some(digits(bits));
     }
     let unknown = u32::try_from(column.words.len()).ok().and_then(|words| bits.checked_shr(words));
     if unknown.is_some_and(|bits| bits != 0) {
@@ -180,7 +225,7 @@ fn set(column: &Column, bits: u64) -> Option<Value> {
     let is_set = |index: u32| bits.checked_shr(index).is_some_and(|bits| bits & 1 == 1);
     let chosen = (0..).zip(&column.words).filter(|(index, _)| is_set(*index));
     let chosen: Vec<&str> = chosen.map(|(_, word)| word.as_str()).collect();
-    Some(Value::Text(chosen.join(",")))
+    Some(Value::text(chosen.join(",")))
 }
 
 impl Serialize for Value {
@@ -203,7 +248,7 @@ impl Serialize for Value {
             Value::Document(json) => to.collect_str(json),
             Value::Bytes { bytes, charset } => {
                 let mut map = to.serialize_map(None)?;
-                map.serialize_entry("base64", &STANDARD.encode(bytes))?;
+                map.serialize_entry("base64", &Base64(bytes))?;
                 if let Some(charset) = charset {
                     map.serialize_entry("charset", charset)?;
                 }
@@ -212,7 +257,7 @@ impl Serialize for Value {
             Value::Geometry { srid, wkb } => {
                 let mut map = to.serialize_map(Some(2))?;
                 map.serialize_entry("srid", srid)?;
-                map.serialize_entry("wkb", &STANDARD.encode(wkb))?;
+                map.serialize_entry("wkb", &Base64(wkb))?;
                 map.end()
             }
             Value::Vector(numbers) => to.collect_seq(numbers),
@@ -222,6 +267,15 @@ impl Serialize for Value {
                 map.end()
             }
         }
+    }
+}
+
+/// Encodes as it is written, so that a large value is not in memory twice.
+struct Base64<'a>(&'a [u8]);
+
+impl Serialize for Base64<'_> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(&Base64Display::new(self.0, &STANDARD))
     }
 }
 

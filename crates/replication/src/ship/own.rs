@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use wal::{Frame, LogPoint, Lsn};
 
+use super::commit_delay::CommitDelay;
 use super::fetch::{self, Missing};
 use super::sender::SenderContext;
 use crate::log::{self, Append, Progress, Refusal};
@@ -31,6 +32,9 @@ const HANGS: Duration = Duration::from_secs(2);
 /// Pauses between attempts to write again.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// While frames follow each other this closely, the commit point waits for the next one.
+const COMMIT_DELAY: Duration = Duration::from_millis(1);
 
 /// The log of the member that ships.
 pub struct OwnLog {
@@ -44,6 +48,40 @@ pub struct OwnLog {
     aside: Option<AbortOnDropHandle<Result<(), Error>>>,
     /// The written position while the window is full, and the time since which it has not moved.
     stuck: Option<(Option<LogPoint>, Instant)>,
+    commit_point: CommitPoint,
+}
+
+/// Gives the log a commit point that no frame carries, so that its readers do not wait for the next one.
+struct CommitPoint {
+    current: watch::Receiver<Option<Lsn>>,
+    sent: Option<Lsn>,
+    delay: CommitDelay,
+}
+
+impl CommitPoint {
+    /// Returns only when the log has stopped. Cancel-safe.
+    async fn send(&mut self, context: &SenderContext, refusals: &mpsc::Sender<Refusal>) -> log::Error {
+        loop {
+            if self.current.wait_for(|commit| *commit > self.sent).await.is_err() {
+                // The end of the epoch is reported by the task that counts the quorum.
+                return std::future::pending().await;
+            }
+            if let Some(until) = self.delay.until(COMMIT_DELAY, Instant::now()) {
+                sleep_until(until).await;
+            }
+            let append = append(context, None, Vec::new(), refusals);
+            let commit = append.commit;
+            if let Err(error) = context.log.append(append).await {
+                return error;
+            }
+            self.carried(commit, false);
+        }
+    }
+
+    fn carried(&mut self, commit: Option<Lsn>, with_frames: bool) {
+        self.sent = commit;
+        self.delay.sent(with_frames, Instant::now());
+    }
 }
 
 /// A change in the state of an [`OwnLog`].
@@ -63,7 +101,8 @@ impl OwnLog {
         let (refusals, refused) = mpsc::channel(1);
         let others = others.into();
         let (progress, commit) = (context.log.progress(), context.commit.clone());
-        OwnLog { context, others, progress, commit, refusals, refused, aside: None, stuck: None }
+        let commit_point = CommitPoint { current: commit.clone(), sent: None, delay: CommitDelay::default() };
+        OwnLog { context, others, progress, commit, refusals, refused, aside: None, stuck: None, commit_point }
     }
 
     /// Replaces the members from which missing records are fetched.
@@ -81,6 +120,7 @@ impl OwnLog {
             return Ok(OwnLogChange::Same);
         }
         let append = append(&self.context, before, vec![frame], &self.refusals);
+        self.commit_point.carried(append.commit, true);
         match timeout(HANGS, self.context.log.append(append)).await {
             Ok(taken) => taken.map(|()| OwnLogChange::Same).map_err(Error::from),
             Err(_) => Ok(self.put_aside(hangs())),
@@ -121,6 +161,7 @@ impl OwnLog {
             changed = self.progress.changed(), if full => {
                 changed.map(|()| OwnLogChange::Same).map_err(|_| log::Error::Stopped.into())
             }
+            error = self.commit_point.send(&self.context, &self.refusals) => Err(error.into()),
             () = sleep_until(hangs_at), if full => Ok(self.put_aside(hangs())),
         }
     }

@@ -2,12 +2,9 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::{FileType, fdatasync, fstat};
-use rustix::io::Errno;
+use rustix::fs::FileType;
 
 /// The most that a pipe (up to 1 MiB) and its reader may have buffered together.
 const PIPE_BYTES: u64 = 4 << 20;
@@ -16,71 +13,55 @@ const SOCKET_BYTES: u64 = 16 << 20;
 /// A reader that still runs has handled older lines. Without this, a quiet feed would hold the log for ever.
 const BUFFERED_FOR: Duration = Duration::from_secs(24 * 3600);
 
-/// The positions whose lines are written, but may still be lost with the reader or the page cache.
+/// The positions whose lines are written, but may still be lost with the reader.
 pub(super) struct Delivery<P> {
-    is_file: bool,
     /// This many of the newest output bytes do not count as handled.
     trailing_bytes: u64,
     written: u64,
-    written_at: Instant,
-    synced: u64,
-    /// Each with the `written` and `written_at` of its last line.
+    /// The lines up to here are handled.
+    handled: u64,
+    /// Each with the `written` of its last line, and the time of that.
     pending: VecDeque<(P, u64, Instant)>,
 }
 
 impl<P> Delivery<P> {
     pub fn to_stdout() -> io::Result<Delivery<P>> {
-        Ok(Delivery::to(FileType::from_raw_mode(fstat(io::stdout())?.st_mode)))
+        Ok(Delivery::to(super::stdout::kind()?))
     }
 
     fn to(output: FileType) -> Delivery<P> {
         Delivery {
-            is_file: output == FileType::RegularFile,
             trailing_bytes: match output {
                 FileType::Fifo => PIPE_BYTES,
                 FileType::Socket => SOCKET_BYTES,
                 _ => 0,
             },
             written: 0,
-            written_at: Instant::now(),
-            synced: 0,
+            handled: 0,
             pending: VecDeque::new(),
         }
     }
 
     pub fn wrote(&mut self, bytes: usize) {
         self.written += bytes as u64;
-        self.written_at = Instant::now();
     }
 
     /// A feed that starts after `position` has none of the lines so far.
     pub fn reached(&mut self, position: P) {
-        self.pending.pop_back_if(|(_, end, _)| *end == self.written);
-        self.pending.push_back((position, self.written, self.written_at));
+        let same = self.pending.pop_back_if(|(_, end, _)| *end == self.written);
+        self.pending.push_back((position, self.written, same.map_or_else(Instant::now, |(.., at)| at)));
     }
 
     /// The positions that may be stored now, oldest first. Standard output must have been flushed.
-    pub fn delivered(&mut self) -> io::Result<Vec<P>> {
-        if self.is_file && !self.pending.is_empty() && self.synced < self.written {
-            fdatasync(io::stdout())?;
-            self.synced = self.written;
-        }
-        Ok(self.handled(Instant::now()))
+    pub fn delivered(&mut self) -> Vec<P> {
+        self.handled(Instant::now())
     }
 
     fn handled(&mut self, now: Instant) -> Vec<P> {
         let count = self.pending.partition_point(|(_, end, at)| {
-            *end == 0 || self.written - end >= self.trailing_bytes || now >= *at + BUFFERED_FOR
+            *end <= self.handled || self.written - end >= self.trailing_bytes || now >= *at + BUFFERED_FOR
         });
-        self.pending.drain(..count).map(|(position, ..)| position).collect()
-    }
-}
-
-/// Whether the reader has closed `out`.
-pub(super) fn is_closed(out: impl AsFd) -> io::Result<bool> {
-    match poll(&mut [PollFd::new(&out, PollFlags::empty())], Some(&Timespec::default())) {
-        Err(Errno::INTR) => Ok(false),
-        events => Ok(events? > 0),
+        self.pending.drain(..count).inspect(|(_, end, _)| self.handled = *end).map(|(position, ..)| position).collect()
     }
 }
 

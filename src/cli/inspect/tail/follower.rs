@@ -1,30 +1,25 @@
-//! Reads one agent's feed after another, prints each line once, and acknowledges what is printed.
+//! The loop of `tail`: reads one agent's feed after another, gives each line once to a sink, and stores the positions
+//! that the sink has delivered.
 
 use std::collections::HashSet;
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::process::ExitCode;
+use std::io;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use plimsoll_node::cut::{Cut, parse_timestamp};
-use serde::{Deserialize, Serialize};
+use plimsoll_node::cut::Cut;
 
-use super::delivery::{self, Delivery};
-use super::inlet::Inlet;
-use super::merge::{Content, Item};
-use super::script::Script;
-use super::silence::{SILENCE_MAX, Watched};
-use super::snapshot::{self, Snapshot};
-use super::{Args, WITHIN};
+use super::acknowledger::Acknowledger;
+use super::agents::{Agent, End};
+use super::head::{Head, Warning};
+use super::sink::Sink;
+use super::{Args, Format};
 use crate::explain::{Code, Coded};
-use crate::http::{Answer, Client};
 use crate::terminal::output::note;
 
-/// The interval between acknowledgements while lines arrive continuously.
-const ACK_EVERY: Duration = Duration::from_millis(100);
-/// While the stored position lags, the interval between keep-alives to the coordinator.
-pub(super) const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(60);
+/// An agent that is in touch with its source sends a progress line at least every 5 s.
+const SILENCE_MAX: Duration = Duration::from_secs(12);
 /// Between attempts, at the next agent each time.
 const PAUSE: Duration = Duration::from_millis(500);
 /// How often a resumable snapshot may fail at the same checkpoint.
@@ -32,129 +27,73 @@ const SNAPSHOT_ATTEMPTS: u32 = 10;
 /// A row of 1 GiB, its bytes in base64, before and after.
 const LINE_MAX: u64 = 4 << 30;
 
-/// The fields of a feed line that the follower reads.
-#[derive(Deserialize)]
-struct Head {
-    lsn: Option<u64>,
-    #[serde(default)]
-    index: u64,
-    #[serde(default)]
-    last: bool,
-    op: Option<String>,
-    token: Option<String>,
-    timestamp: Option<String>,
-    error: Option<String>,
-    code: Option<Code>,
-    /// In an error line: the snapshot can be resumed.
-    #[serde(default)]
-    retry: bool,
-    #[serde(default)]
-    snapshot: bool,
-    #[serde(default)]
-    warnings: Vec<Warning>,
-}
-
-#[derive(Deserialize, PartialEq, Eq, Hash)]
-struct Warning {
-    code: String,
-    message: String,
-}
-
-#[derive(Serialize)]
-struct Acknowledge<'a> {
-    token: Option<&'a str>,
-}
-
-/// Why a feed has ended.
-enum End {
-    /// A temporary failure: retry.
-    Lost(String),
-    /// A permanent failure.
-    Refused(Coded),
-}
-
-/// With an `inlet`, the lines go there instead of to standard output.
-pub(super) fn run(
-    client: Client,
-    args: Args,
-    script: Option<Script>,
-    inlet: Option<Inlet>,
-) -> anyhow::Result<ExitCode> {
+/// Runs until the feed is refused, or the sink fails. `label` begins its messages.
+pub(super) fn run(agents: Vec<Agent>, args: Args, sink: impl Sink, label: String) -> anyhow::Result<()> {
+    let is_sql = matches!(args.format, Format::Sql);
+    let consumer = args.consumer.clone().filter(|_| !args.no_ack && !is_sql);
+    let acknowledger = consumer.map(|name| Acknowledger::start(agents.clone(), name, label.clone()));
     let mut tail = Tail {
-        client,
-        script,
-        inlet,
-        snapshot: Snapshot::None,
-        new: false,
-        printed: None,
-        whole: None,
-        delivery: Delivery::to_stdout()?,
-        owed: None,
+        acknowledger: acknowledger.transpose()?,
+        applied: args.from.clone().filter(|from| is_sql && is_token(from)),
         args,
-        acked_at: Instant::now(),
+        sink,
+        label,
+        is_sql,
+        is_new: false,
+        has_snapshot: false,
+        written: None,
+        whole: None,
         read_timeout: SILENCE_MAX,
         reached: None,
         complained: false,
         warned: HashSet::new(),
         stalled: Default::default(),
     };
-    if let Some(script) = &mut tail.script {
-        // The target has applied up to this token, so the log need not be kept before it.
-        tail.owed = tail.args.from.clone().filter(|from| is_token(from));
-        let mut out = io::stdout().lock();
-        script.begin(&mut out)?;
-        if tail.args.snapshot {
-            script.require_new_target(&mut out)?;
-        }
-        out.flush()?;
-    }
-    for attempt in 0_usize.. {
-        let Some(agent) = tail.args.agent.get(attempt % tail.args.agent.len().max(1)).cloned()
-        else {
-            break;
-        };
-        let end = tail.follow(&agent)?;
-        tail.inlet.as_mut().map_or(Ok(()), Inlet::flush)?;
+    for agent in agents.iter().cycle() {
+        let end = tail.follow(agent)?;
+        tail.flush()?;
         match end {
             End::Refused(why) if why.code == Code::CONSUMER && tail.args.from_if_new.is_some() => {
                 tail.args.from = tail.args.from_if_new.take();
                 continue;
             }
             End::Refused(why) => {
-                tail.snapshot.interrupted(&why.text)?;
+                tail.sink.interrupted(&why.text)?;
                 return Err(why.into());
             }
             End::Lost(why) => {
-                tail.snapshot.interrupted(&why)?;
-                tail.complain(&format!("{agent}: {why}; trying again"));
+                tail.sink.interrupted(&why)?;
+                // Only the first of consecutive failures is shown.
+                if !std::mem::replace(&mut tail.complained, true) {
+                    tail.note(&format!("{}; trying again", agent.failure(&why)));
+                }
             }
         }
         std::thread::sleep(PAUSE);
     }
-    Ok(ExitCode::FAILURE)
+    anyhow::bail!("no agent has registered")
 }
 
 fn is_token(from: &str) -> bool {
     !matches!(from, "earliest" | "latest") && !Cut::is_meant(from)
 }
 
-struct Tail {
-    client: Client,
+struct Tail<S> {
     args: Args,
-    /// Set for a feed in SQL.
-    script: Option<Script>,
-    inlet: Option<Inlet>,
-    snapshot: Snapshot,
-    /// The coordinator does not know the consumer yet.
-    new: bool,
-    /// The last line printed: LSN, index.
-    printed: Option<(u64, u64)>,
+    sink: S,
+    label: String,
+    is_sql: bool,
+    acknowledger: Option<Acknowledger>,
+    /// The token up to which a script's target has applied, until it is stored.
+    applied: Option<String>,
+    /// The coordinator does not know a script's consumer yet.
+    is_new: bool,
+    /// The end of a snapshot has come.
+    has_snapshot: bool,
+    /// The last change that the sink has: LSN, index.
+    written: Option<(u64, u64)>,
     /// Token of the last whole transaction, or progress.
     whole: Option<String>,
-    delivery: Delivery<String>,
-    /// The token to acknowledge next.
-    owed: Option<String>,
-    acked_at: Instant,
     /// How long an agent may stay silent. Doubles after each timeout.
     read_timeout: Duration,
     /// The highest LSN of any line.
@@ -166,39 +105,37 @@ struct Tail {
     stalled: (String, u32),
 }
 
-impl Tail {
-    /// Follows one agent's feed until it ends. Only errors of standard output are returned as `Err`.
-    fn follow(&mut self, agent: &str) -> io::Result<End> {
-        self.deliver()?;
-        if let Err(why) = self.acknowledge(agent) {
-            return Ok(End::Lost(why));
+/// The start of a line whose end has not come.
+enum Unfinished {
+    Held(Vec<u8>),
+    /// The sink has it already.
+    Written(Bytes),
+}
+
+impl<S: Sink> Tail<S> {
+    /// Follows one agent's feed until it ends. Only errors of the sink are returned as `Err`.
+    fn follow(&mut self, agent: &Agent) -> io::Result<End> {
+        if let Err(end) = self.release_log(agent) {
+            return Ok(end);
         }
-        let path = self.path();
-        self.new = false;
-        let (status, body) = match self.client.stream(agent, &path, WITHIN) {
-            Ok(answer) => answer,
-            Err(error) => return Ok(End::Lost(crate::cluster::causes(&error))),
-        };
         // A snapshot, and a large transaction in SQL, have no progress lines.
-        let may_pause =
-            self.script.is_some() || self.args.snapshot || self.args.snapshot_tables.is_some();
-        let body = if may_pause { body } else { Box::new(Watched::new(body, self.read_timeout)?) };
-        let mut lines = BufReader::with_capacity(64 << 10, body);
-        if status != 200 {
-            return Ok(refusal(status, &mut lines));
-        }
-        if self.whole.is_none() && self.acknowledges() {
+        let may_pause = self.is_sql || self.args.snapshot || self.args.snapshot_tables.is_some();
+        let opened = agent.open(&self.path(), if may_pause { Duration::MAX } else { self.read_timeout });
+        self.is_new = false;
+        let chunks = match opened {
+            Ok(chunks) => chunks,
+            Err(end) => return Ok(end),
+        };
+        if let Some(acknowledger) = self.acknowledger.as_mut().filter(|_| self.whole.is_none()) {
             // Passing a token with `--from` means that the reader has handled everything before it.
-            self.owed = self.args.from.clone().filter(|from| is_token(from));
+            acknowledger.report(self.args.from.clone().filter(|from| is_token(from)))?;
         }
-        let mut out: Box<dyn Write> =
-            if self.inlet.is_some() { Box::new(io::sink()) } else { Box::new(io::stdout().lock()) };
-        let (mut line, mut delivered_at) = (Vec::new(), Instant::now());
-        loop {
-            line.clear();
-            match (&mut lines).take(LINE_MAX).read_until(b'\n', &mut line) {
-                Ok(_) if line.ends_with(b"\n") => {}
-                Ok(_) => return Ok(End::Lost("the feed has ended".to_owned())),
+        // Only a connection can break within a line.
+        let in_parts = matches!(agent, Agent::Own(_)) && self.sink.takes_parts();
+        let mut unfinished = Unfinished::Held(Vec::new());
+        for chunk in chunks {
+            let chunk = match chunk {
+                Ok(chunk) => chunk,
                 Err(error) => {
                     // The agent may need longer, to read the archive or its whole log.
                     if error.kind() == io::ErrorKind::TimedOut {
@@ -206,46 +143,97 @@ impl Tail {
                     }
                     return Ok(End::Lost(error.to_string()));
                 }
-            }
-            let Ok(head) = serde_json::from_slice::<Head>(&line) else {
-                return Ok(End::Lost("the response is not a change feed".to_owned()));
             };
+            if let Some(end) = self.chunk(&chunk, &mut unfinished, in_parts)? {
+                return Ok(end);
+            }
+            self.flush()?;
+        }
+        match unfinished {
+            Unfinished::Held(_) => Ok(End::Lost("the feed has ended".to_owned())),
+            Unfinished::Written(_) => Err(io::Error::other("the feed has ended within a line")),
+        }
+    }
+
+    /// The log need not be kept before the position that a script's target has.
+    fn release_log(&mut self, agent: &Agent) -> Result<(), End> {
+        let Some((token, consumer)) = self.applied.as_ref().zip(self.args.consumer.as_ref()) else { return Ok(()) };
+        match agent.acknowledge(consumer, Some(token)) {
+            Ok(()) => {}
+            // Opening the feed creates the consumer at this position, or says what is wrong with the token.
+            Err(End::Refused(_)) => self.is_new = true,
+            Err(lost) => return Err(lost),
+        }
+        self.applied = None;
+        Ok(())
+    }
+
+    fn chunk(&mut self, chunk: &Bytes, unfinished: &mut Unfinished, in_parts: bool) -> io::Result<Option<End>> {
+        let not_a_feed = || Ok(Some(End::Lost("the response is not a change feed".to_owned())));
+        let mut start = 0;
+        while start < chunk.len() {
+            let end = memchr::memchr(b'\n', &chunk[start..]).map(|at| start + at + 1);
+            let (part, is_end) = (&chunk[start..end.unwrap_or(chunk.len())], end.is_some());
+            if in_parts && !is_end && matches!(unfinished, Unfinished::Held(held) if held.is_empty()) {
+                *unfinished = Unfinished::Written(chunk.slice(start..));
+            }
+            start += part.len();
+            let (head, line) = match &mut *unfinished {
+                Unfinished::Written(first) => (Head::of_start(first), part),
+                Unfinished::Held(held) if held.is_empty() && is_end => (Head::read(part), part),
+                Unfinished::Held(held) => {
+                    held.extend_from_slice(part);
+                    if !is_end {
+                        return if held.len() as u64 > LINE_MAX { not_a_feed() } else { Ok(None) };
+                    }
+                    (Head::read(held), &held[..])
+                }
+            };
+            let Some(mut head) = head else { return not_a_feed() };
             if let (Some(error), Some(code)) = (&head.error, head.code) {
-                return Ok(match code {
+                return Ok(Some(match code {
                     Code::FEED_FULL | Code::LOG_CUT => End::Lost(error.clone()),
                     _ if head.retry => self.retry_snapshot(code, error),
                     _ => End::Refused(Coded::new(code, error.clone())),
-                });
+                }));
             }
-            self.take(head, &line, &mut out)?;
-            // Acknowledge before blocking on the next line.
-            let more = lines.buffer().contains(&b'\n');
-            if !more || delivered_at.elapsed() >= ACK_EVERY {
-                delivered_at = Instant::now();
-                out.flush()?;
-                self.deliver()?;
-                self.args.flushed.store(self.reached.unwrap_or(0), Ordering::Relaxed);
-                self.inlet.as_mut().map_or(Ok(()), Inlet::flush)?;
-                if let Err(why) = self.acknowledge(agent) {
-                    // The feed continues. The acknowledgement is retried after the next line.
-                    self.complain(&format!("{agent}: cannot acknowledge: {why}"));
-                }
+            head.last &= is_end;
+            self.take(&head, line, is_end)?;
+            if is_end {
+                *unfinished = Unfinished::Held(Vec::new());
             }
         }
+        Ok(None)
     }
 
-    /// Whether the position of the printed lines is stored.
-    fn acknowledges(&self) -> bool {
-        self.args.consumer.is_some() && !self.args.no_ack && self.script.is_none()
-    }
-
-    /// Call it before an acknowledgement.
-    fn deliver(&mut self) -> io::Result<()> {
-        if self.acknowledges() {
-            io::stdout().flush()?;
-            self.owed = self.delivery.delivered()?.pop().or(self.owed.take());
+    fn take(&mut self, head: &Head<'_>, line: &[u8], is_end: bool) -> io::Result<()> {
+        if head.lsn > self.reached {
+            (self.reached, self.read_timeout, self.complained) = (head.lsn, SILENCE_MAX, false);
+        }
+        for warning in &head.warnings {
+            if self.warned.insert(warning.clone()) {
+                self.note(&format!("warning: {} ({})", warning.message, warning.code));
+            }
+        }
+        // A snapshot may have the LSN of the change before it.
+        let place = head.lsn.map(|lsn| (lsn, head.index)).filter(|_| !head.is_progress() && !head.snapshot);
+        if place.is_some() && place <= self.written {
+            return Ok(());
+        }
+        self.sink.write(head, line)?;
+        self.written = place.filter(|_| is_end).or(self.written);
+        self.has_snapshot |= head.snapshot && head.op == Some("snapshot_end");
+        if let Some(token) = head.end() {
+            token.clone_into(self.whole.get_or_insert_default());
         }
         Ok(())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        let delivered = self.sink.flush()?;
+        self.args.flushed.store(self.reached.unwrap_or(0), Ordering::Relaxed);
+        let acknowledger = self.acknowledger.as_mut().filter(|_| self.whole.is_some());
+        acknowledger.map_or(Ok(()), |acknowledger| acknowledger.report(delivered))
     }
 
     /// Gives up if a table changes during every attempt to read it.
@@ -274,8 +262,8 @@ impl Tail {
         };
         let from = self.whole.as_ref().or(self.args.from.as_ref());
         // The stored position may be older than this process's output, or than a script's target.
-        let placed = self.script.is_some() && from.is_some_and(|from| is_token(from)) && !self.new;
-        let placed = placed || self.script.is_none() && self.whole.is_some();
+        let placed = self.is_sql && from.is_some_and(|from| is_token(from)) && !self.is_new;
+        let placed = placed || !self.is_sql && self.whole.is_some();
         if let Some(consumer) = self.args.consumer.as_ref().filter(|_| !placed) {
             add("consumer", consumer.as_str());
         }
@@ -284,10 +272,10 @@ impl Tail {
         } else if self.args.snapshot {
             add("snapshot", "true");
         }
-        if self.script.is_some() {
+        if self.is_sql {
             add("format", "sql");
         }
-        if self.inlet.is_some() {
+        if !self.args.clusters.is_empty() {
             add("progress_interval", "10ms");
         }
         if self.args.xa {
@@ -300,129 +288,16 @@ impl Tail {
             add("resumable", "true");
         }
         if let Some(tables) =
-            self.args.snapshot_tables.as_ref().filter(|_| self.snapshot != Snapshot::Complete)
+            self.args.snapshot_tables.as_ref().filter(|_| !self.has_snapshot)
         {
             add("snapshot_tables", tables);
         }
-        self.args.content.parameters(self.whole.is_some(), add);
+        self.args.content.parameters(self.whole.is_some(), self.is_sql, add);
         path
     }
 
-    fn take(&mut self, head: Head, line: &[u8], out: &mut impl Write) -> io::Result<()> {
-        let place = head.lsn.map(|lsn| (lsn, head.index));
-        let progress = head.op.as_deref() == Some("progress");
-        if head.lsn > self.reached {
-            (self.reached, self.read_timeout) = (head.lsn, SILENCE_MAX);
-        }
-        for warning in head.warnings {
-            if !self.warned.contains(&warning) {
-                self.note(&format!("warning: {} ({})", warning.message, warning.code));
-                self.warned.insert(warning);
-            }
-        }
-        if let Some(inlet) = &mut self.inlet {
-            let timestamp = head.timestamp.as_deref().and_then(parse_timestamp);
-            let timestamp = timestamp.ok_or_else(|| io::Error::other("a line has no timestamp"))?;
-            let content = match head.op.as_deref() {
-                Some("progress") => Content::Progress,
-                Some("xa") => Content::Xa(serde_json::from_slice(line)?),
-                _ if place <= self.printed => return Ok(()),
-                _ => {
-                    self.printed = place;
-                    Content::Change(inlet.labeled(line))
-                }
-            };
-            let end = head.token.filter(|_| progress || head.last);
-            self.whole = end.clone().or(self.whole.take());
-            self.complained = false;
-            inlet.add(Item { timestamp, end, content });
-            return Ok(());
-        }
-        // Printed before the feed was lost. A snapshot may have the LSN of the change before it.
-        if !progress && !head.snapshot && place <= self.printed {
-            return Ok(());
-        }
-        let resumes = head.token.as_deref().is_some_and(snapshot::is_checkpoint);
-        let op = head.op.as_deref().filter(|_| !resumes);
-        let Some(first) = self.snapshot.take(op, line) else { return Ok(()) };
-        match &mut self.script {
-            Some(script) => script.write(line, out)?,
-            // Without changes, no write would fail.
-            None if progress && delivery::is_closed(io::stdout())? => {
-                return Err(io::ErrorKind::BrokenPipe.into());
-            }
-            None if progress => {}
-            None => {
-                [&first, line].into_iter().try_for_each(|line| out.write_all(line))?;
-                self.delivery.wrote(first.len() + line.len());
-            }
-        }
-        if !progress && !head.snapshot {
-            self.printed = place;
-        }
-        if progress || head.last {
-            self.whole = head.token.clone();
-            if let Some(token) = head.token.filter(|_| self.acknowledges()) {
-                self.delivery.reached(token);
-            }
-        }
-        Ok(())
-    }
-
-    fn acknowledge(&mut self, agent: &str) -> Result<(), String> {
-        let token = self.owed.as_deref();
-        let keeps_alive = self.acknowledges()
-            && self.whole.is_some()
-            && self.acked_at.elapsed() >= KEEP_ALIVE_EVERY;
-        let Some(consumer) = self.args.consumer.as_ref().filter(|_| token.is_some() || keeps_alive)
-        else {
-            return Ok(());
-        };
-        let path = format!("/v1/consumers/{consumer}");
-        let answer = self.client.post(agent, &path, Some(&Acknowledge { token }));
-        self.acked_at = Instant::now();
-        match answer {
-            Ok(Answer { status: 200, .. }) => {
-                self.owed = None;
-                self.complained = false;
-                Ok(())
-            }
-            Ok(Answer { status: 409, .. }) if self.script.is_some() => {
-                // Opening the feed creates the consumer, at this position.
-                (self.owed, self.new) = (None, true);
-                Ok(())
-            }
-            Ok(Answer { status, text }) => Err(format!("{status}: {}", text.trim_end())),
-            Err(error) => Err(crate::cluster::causes(&error)),
-        }
-    }
-
     fn note(&self, text: &str) {
-        let cluster = self.inlet.as_ref().map(|inlet| format!("{}: ", inlet.label));
-        note(format!("plimsoll tail: {}{text}", cluster.unwrap_or_default()));
-    }
-
-    /// Prints only the first of consecutive failures.
-    fn complain(&mut self, why: &str) {
-        if !self.complained {
-            self.note(why);
-        }
-        self.complained = true;
-    }
-}
-
-fn refusal(status: u16, lines: &mut impl Read) -> End {
-    let mut text = String::new();
-    // A refusal is short. If the body cannot be read, only the status is reported.
-    let _ = lines.take(64 << 10).read_to_string(&mut text);
-    let reported = serde_json::from_str::<Head>(&text).ok();
-    let reported = reported.and_then(|head| Some(Coded::new(head.code?, head.error?)));
-    match (status, reported) {
-        (500.., Some(why)) => End::Lost(format!("{} ({})", why.text, why.code)),
-        (_, Some(why)) => End::Refused(why),
-        (_, None) => End::Lost(format!(
-            "unexpected response with HTTP status {status}; check that this is an agent.http address"
-        )),
+        note(format!("plimsoll tail: {}{text}", self.label));
     }
 }
 

@@ -1,13 +1,17 @@
 //! The queue through which one cluster's lines enter a merged feed.
 
+use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::SyncSender;
-use std::sync::{Arc, Mutex, PoisonError};
 
+use plimsoll_node::cut::parse_timestamp;
 use serde_json::json;
 use wal::Timestamp;
 
+use super::head::Head;
 use super::merge::{Content, Item};
+use super::sink::Sink;
 
 /// Some lines, or why there are no more.
 pub(super) type Batch = anyhow::Result<Vec<Item>>;
@@ -19,7 +23,6 @@ pub(super) struct Shared {
     pub received: AtomicU64,
     /// The timestamp of the latest change in any cluster.
     pub wanted: Arc<AtomicU64>,
-    pub owed: Mutex<Option<String>>,
 }
 
 impl Shared {
@@ -27,16 +30,10 @@ impl Shared {
     pub fn is_behind(&self) -> bool {
         self.received.load(Ordering::Relaxed) < self.wanted.load(Ordering::Relaxed)
     }
-
-    /// Has `token` acknowledged in the background.
-    pub fn acknowledge(&self, token: String) {
-        *self.owed.lock().unwrap_or_else(PoisonError::into_inner) = Some(token);
-    }
 }
 
 /// Where the follower puts its lines.
 pub(super) struct Inlet {
-    pub label: String,
     /// `{"cluster":"NAME",`
     opening: Vec<u8>,
     lines: SyncSender<Batch>,
@@ -46,18 +43,13 @@ pub(super) struct Inlet {
 }
 
 impl Inlet {
-    pub fn new(label: String, lines: SyncSender<Batch>, shared: Arc<Shared>) -> Inlet {
+    pub fn new(label: &str, lines: SyncSender<Batch>, shared: Arc<Shared>) -> Inlet {
         let opening = format!("{{\"cluster\":{},", json!(label)).into_bytes();
-        Inlet { label, opening, lines, shared, last_xa: None, batch: Vec::new() }
-    }
-
-    /// A JSON line with the cluster's name in it.
-    pub fn labeled(&self, line: &[u8]) -> Vec<u8> {
-        [&self.opening, line.strip_prefix(b"{").unwrap_or(line)].concat()
+        Inlet { opening, lines, shared, last_xa: None, batch: Vec::new() }
     }
 
     /// Drops the lines that a new connection repeats. The follower has already dropped repeated changes.
-    pub fn add(&mut self, item: Item) {
+    fn add(&mut self, item: Item) {
         let (bits, received) =
             (item.timestamp.bits(), self.shared.received.load(Ordering::Relaxed));
         match item.content {
@@ -74,13 +66,27 @@ impl Inlet {
         }
         self.batch.push(item);
     }
+}
 
-    /// Passes the lines to the merge.
-    pub fn flush(&mut self) -> std::io::Result<()> {
+impl Sink for Inlet {
+    fn write(&mut self, head: &Head<'_>, line: &[u8]) -> io::Result<()> {
+        let timestamp = head.timestamp.and_then(parse_timestamp);
+        let timestamp = timestamp.ok_or_else(|| io::Error::other("a line has no timestamp"))?;
+        let content = match head.op {
+            Some("progress") => Content::Progress,
+            Some("xa") => Content::Xa(serde_json::from_slice(line)?),
+            _ => Content::Change([&self.opening, line.strip_prefix(b"{").unwrap_or(line)].concat()),
+        };
+        self.add(Item { timestamp, end: head.end().map(str::to_owned), content });
+        Ok(())
+    }
+
+    /// Passes the lines to the merge, which acknowledges them.
+    fn flush(&mut self) -> io::Result<Option<String>> {
         let batch = std::mem::take(&mut self.batch);
         if batch.is_empty() || self.lines.send(Ok(batch)).is_ok() {
-            return Ok(());
+            return Ok(None);
         }
-        Err(std::io::ErrorKind::BrokenPipe.into())
+        Err(io::ErrorKind::BrokenPipe.into())
     }
 }

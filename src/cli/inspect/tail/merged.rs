@@ -1,5 +1,6 @@
 //! `plimsoll tail --clusters`: prints the merged feed, marks its consistent points, and reports stalls.
 
+use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -11,8 +12,8 @@ use plimsoll_node::cut::Cut;
 use plimsoll_node::explain::MysqlOnly;
 use serde_json::json;
 
-use super::Args;
-use super::cluster_threads;
+use super::acknowledger::Acknowledger;
+use super::{Args, cluster_threads, stdout};
 use super::delivery::Delivery;
 use super::inlet::{Batch, Shared};
 use super::merge::{Item, Merge, Next};
@@ -50,15 +51,14 @@ pub(super) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     }
     let wanted = Arc::default();
     let feeds = clusters.iter().map(|cluster| {
-        let (lines, shared) = cluster_threads::start(cluster, &args, &wanted)?;
-        Ok(Feed { label: cluster.label.clone(), lines, batch: Vec::new().into_iter(), shared })
+        let (lines, shared, acknowledger) = cluster_threads::start(cluster, &args, &wanted)?;
+        Ok(Feed { label: cluster.label.clone(), lines, batch: Vec::new().into_iter(), shared, acknowledger })
     });
     let printer = Printer {
         feeds: feeds.collect::<anyhow::Result<_>>()?,
         merge: Merge::new(clusters.len(), args.one_phase),
-        out: BufWriter::with_capacity(64 << 10, io::stdout().lock()),
+        out: stdout::for_lines()?,
         delivery: Delivery::to_stdout()?,
-        acknowledges: args.consumer.is_some() && !args.no_ack,
         resolved_at: Instant::now(),
         unresolved_since: None,
         named_xa: false,
@@ -84,15 +84,15 @@ struct Feed {
     lines: Receiver<Batch>,
     batch: std::vec::IntoIter<Item>,
     shared: Arc<Shared>,
+    acknowledger: Option<Acknowledger>,
 }
 
 struct Printer {
     feeds: Vec<Feed>,
     merge: Merge,
-    out: BufWriter<io::StdoutLock<'static>>,
+    out: BufWriter<File>,
     /// The clusters' new tokens for each `resolved` line.
     delivery: Delivery<Vec<Option<String>>>,
-    acknowledges: bool,
     resolved_at: Instant,
     /// When the first change after the last `resolved` line was printed.
     unresolved_since: Option<Instant>,
@@ -176,14 +176,12 @@ impl Printer {
         self.out.write_all(line.as_bytes())?;
         self.out.flush()?;
         (self.resolved_at, self.unresolved_since, self.named_xa) = (Instant::now(), None, false);
-        if self.acknowledges {
-            self.delivery.wrote(line.len());
-            self.delivery.reached(self.merge.tokens.iter_mut().map(Option::take).collect());
-            for tokens in self.delivery.delivered()? {
-                for (feed, token) in self.feeds.iter().zip(tokens) {
-                    token.into_iter().for_each(|token| feed.shared.acknowledge(token));
-                }
-            }
+        self.delivery.wrote(line.len());
+        self.delivery.reached(self.merge.tokens.clone());
+        let mut tokens = self.delivery.delivered().pop().unwrap_or_default().into_iter();
+        for feed in &mut self.feeds {
+            let token = tokens.next().flatten();
+            feed.acknowledger.as_mut().map_or(Ok(()), |acknowledger| acknowledger.report(token))?;
         }
         Ok(())
     }

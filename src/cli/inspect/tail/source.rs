@@ -1,4 +1,4 @@
-//! `plimsoll tail --source`: the feed of an embedded cluster.
+//! `plimsoll tail --source`: the feed of the agent in this process.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -10,16 +10,16 @@ use plimsoll_mysql_backend::schema;
 use plimsoll_node::token::Token;
 use wal::{LogReader, Lsn};
 
+use super::agents::Agent;
+use super::printer::Printer;
 use super::script::Script;
 use super::{Args, WITHIN, follower};
 use crate::cli::embedded::{Embedded, final_alarm};
 use crate::client::agents::Agents;
 use crate::client::api::CoordinatorAddress;
-use crate::client::discovery::Discovery;
 use crate::cluster::ConsumerName;
 use crate::doctor::Verdict;
 use crate::explain::{Code, Coded};
-use crate::http::Credentials;
 use crate::setup::block_on;
 use crate::setup::external::Source;
 use crate::setup::external::state_dir::StateDir;
@@ -93,19 +93,17 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
     let state = StateDir::open(&path)?;
     let verb = if state.is_new() { "following" } else { "resuming" };
     let configs = state.configure(&source, None)?;
-    let discovery = Discovery::new(&Credentials::of(state.config_file()), "--agent", &[])?;
-    args.agent = discovery.own_agent();
     let flushed = args.flushed.clone();
     let past_gap = format!("delete {}, and pass --snapshot", state.path.display());
     let needs_definitions = !source.logs_column_names;
     let (log, waits_until) = (state.log_dir(), Instant::now() + DEFINITIONS_WAIT);
-    let mut feed = Some((discovery.client(WITHIN)?, args, script));
+    let mut feed = Some((Printer::new(script, args.snapshot)?, args));
     Embedded::start(state, configs, past_gap)?.watch(|cluster, status| {
         let Some(member) = status.members.first().filter(|member| member.live) else {
             return Ok(());
         };
         let mut is_ready = status.commit_lsn.is_some();
-        if let Some((_, args, _)) = feed.as_mut().filter(|_| is_ready && starts_now) {
+        if let Some((_, args)) = feed.as_mut().filter(|_| is_ready && starts_now) {
             match first_position(&log, needs_definitions) {
                 Ok(Some(start)) => args.from_if_new = Some(start),
                 _ if Instant::now() < waits_until => is_ready = false,
@@ -115,7 +113,9 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
                 )),
             }
         }
-        if let Some((client, args, script)) = feed.take_if(|_| is_ready) {
+        if let Some(feeds) = cluster.feeds.get().cloned()
+            && let Some((printer, args)) = feed.take_if(|_| is_ready)
+        {
             note(format!(
                 "{verb} {}; the state is in {}",
                 source.description,
@@ -124,7 +124,7 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
             let end = cluster.end.clone();
             let path = cluster.state.path.clone();
             let follow = move || {
-                let ended = follower::run(client, args, script, None).map(drop);
+                let ended = follower::run(vec![Agent::Own(Box::new(feeds))], args, printer, String::new());
                 end.send(ended.map_err(|error| with_state_dir(error, &path)))
             };
             std::thread::Builder::new().spawn(follow).context("cannot start a thread")?;

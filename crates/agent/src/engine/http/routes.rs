@@ -13,7 +13,7 @@ use crate::engine::mysql::eligibility::findings::Verified;
 use crate::engine::mysql::http::adopt::Adopt;
 use crate::engine::mysql::http::binlog_retention::ReaderRetention;
 use crate::engine::mysql::http::feed::{Acknowledged, Consumers};
-use crate::engine::mysql::http::feed_query::Asked;
+use crate::engine::mysql::feed::query::Asked;
 use crate::engine::mysql::http::gtid_mode::GtidRequest;
 use crate::engine::mysql::http::rewind::{Rewind, RewindAnswer};
 use crate::engine::mysql::http::verify::Only;
@@ -69,14 +69,14 @@ fn change_feed(api: &mut Routes<Engine>) {
             ("change_filters", "Store other `tables` or `exclude_columns` with the consumer, instead of refusing them."),
             ("resumable", "With `snapshot`, in JSON: add checkpoints, whose tokens resume the snapshot."),
             ("snapshot_tables", "In JSON: also deliver the existing rows of these tables, resumably."),
-            ("convert_types", "In JSON: give MariaDB's UUID, INET4 and INET6 values as text."),
+            ("convert_types", "In JSON: give MariaDB's UUID, INET4 and INET6 values as text. Default: `true`."),
             ("column_types", "In JSON: add the columns' SQL types to each row."),
             ("describe_ddl", "In JSON: add its kind and tables to each DDL."),
             ("progress_interval", "How soon a progress line follows records without changes, from `10ms`. Default: `5s`."),
             ("xa", "In JSON: add a line for each step of an XA branch, and first for those that are prepared at the start."),
             ("format", "Default: `json`."),
             ("without_triggers", "With `format=sql`: leave out DDL for triggers and events."),
-            ("convert_charsets", "In JSON: give text in sjis, gbk and the like as strings."),
+            ("convert_charsets", "In JSON: give text in sjis, gbk and the like as strings. Default: `true`."),
             ("report_statements", "Report statement-format DML and continue, instead of ending."),
         ])
         .text(

@@ -3,7 +3,7 @@
 //! `source` and `replica` are the roles. `capture` reads the binlog, `semi_sync` makes COMMITs wait for the quorum, and
 //! `health` detects failures. `rejoin` and `native` bring a server into or out of the cluster, `eligibility`
 //! checks its data, and `seed` fills it from another member's `snapshot`. `durability` relaxes its flushes. Periodic checks share the `monitor`.
-//! `binlog_server` serves the log to native replicas and CDC tools.
+//! `feed` serves the log as changes, and `binlog_server` to native replicas and CDC tools.
 
 mod accounts;
 pub(crate) mod applier;
@@ -15,6 +15,7 @@ pub(crate) mod definitions;
 mod durability;
 pub(crate) mod eligibility;
 pub(crate) mod event_scheduler;
+pub(crate) mod feed;
 mod file_sync;
 mod flushed_run;
 pub(crate) mod health;

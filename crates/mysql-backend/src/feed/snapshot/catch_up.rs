@@ -2,14 +2,18 @@
 //!
 //! Changes to rows after the [`Cursor`] are left out, because the snapshot contains them. All DDL is delivered.
 
-use plimsoll_mysql::changes::{Change, Error, Numbered, Operation, Row, RowChange, Value};
+use std::sync::Arc;
+
+use plimsoll_mysql::changes::{Error, Operation, Row, RowChange, Value};
 use wal::{LogReader, Lsn};
 
 use super::{Cursor, Options};
 use crate::apply::sql::effect::TableName;
-use crate::feed::Tables;
+use crate::feed::cascades::Reach;
 use crate::feed::definitions::scan;
 use crate::feed::monitor::Monitor;
+use crate::schema;
+use crate::feed::{self, Committed, Content, Definitions, Encoder, Language, Out, Tables};
 
 /// The filter for the changes between a token and a snapshot.
 #[derive(Debug, Clone)]
@@ -22,12 +26,13 @@ pub struct CatchUp {
 
 impl CatchUp {
     /// For the records after `after`, up to the snapshot's. Reads them first, and moves the cursor back to a table whose
-    /// rows DDL may have made incomplete.
+    /// rows DDL or a cascade may have made incomplete.
     pub fn new(
         log: &LogReader,
         (after, through): (Option<Lsn>, Lsn),
         mut cursor: Cursor,
         options: &Options,
+        definitions: Arc<Definitions>,
     ) -> CatchUp {
         let same = |one: &str, other: &str| one.to_lowercase() == other.to_lowercase();
         let tables = &options.tables;
@@ -62,11 +67,34 @@ impl CatchUp {
                 cursor.rewind(table);
             }
         });
-        if scanned.is_err() {
+        let mut catch_up = CatchUp { cursor, added, through };
+        match scanned.and_then(|()| cascades(log, (after, through), options, definitions)) {
+            Ok(cascades) => catch_up.rewind_for(&cascades),
             // The records are only in the archive.
-            cursor.rewind(&TableName::default());
+            Err(_) => catch_up.cursor.rewind(&TableName::default()),
         }
-        CatchUp { cursor, added, through }
+        catch_up
+    }
+
+    /// A reader cannot follow a cascade through a table of which it lacks rows.
+    fn rewind_for(&mut self, cascades: &[Arc<Reach>]) {
+        loop {
+            let before = self.cursor.clone();
+            for reach in cascades {
+                let name = |table: &schema::TableName| (table.database.clone(), table.name.clone());
+                let is_added = |table: &TableName| self.added.wants_name(&table.0, &table.1);
+                if !reach.needed.iter().map(name).any(|table| is_added(&table) && table >= self.cursor.table) {
+                    continue;
+                }
+                if !reach.changed.iter().map(name).all(|table| is_added(&table)) {
+                    (self.cursor.reads_all, self.added) = (true, Tables::default());
+                }
+                reach.changed.iter().for_each(|table| self.cursor.rewind(&name(table)));
+            }
+            if self.cursor == before {
+                return;
+            }
+        }
     }
 
     /// Where the snapshot continues.
@@ -78,29 +106,8 @@ impl CatchUp {
         self.through
     }
 
-    /// Each change keeps its index, which so does not depend on the cursor.
-    pub(in crate::feed) fn filter(
-        &self,
-        changes: impl Iterator<Item = Result<Numbered, Error>>,
-    ) -> impl Iterator<Item = Result<Numbered, Error>> {
-        let kept = changes.filter_map(|one| {
-            let kept = one.and_then(|Numbered { change, index, last }| {
-                let change = match change {
-                    Change::Row(row) => self.row(row)?.map(Change::Row),
-                    statement => Some(statement),
-                };
-                Ok(change.map(|change| Numbered { change, index, last }))
-            });
-            kept.transpose()
-        });
-        let mut kept = kept.peekable();
-        std::iter::from_fn(move || {
-            Some(kept.next()?.map(|one| Numbered { last: kept.peek().is_none(), ..one }))
-        })
-    }
-
     /// An update that moves a row across the cursor becomes a delete or an insert.
-    fn row(&self, mut row: RowChange) -> Result<Option<RowChange>, Error> {
+    pub(in crate::feed) fn row(&self, mut row: RowChange) -> Result<Option<RowChange>, Error> {
         let (name, Cursor { table, key, .. }) =
             ((&row.table.database, &row.table.name), &self.cursor);
         if !self.added.wants_name(name.0, name.1) || name < (&table.0, &table.1) {
@@ -138,6 +145,25 @@ impl CatchUp {
         }
         Ok(Some(row))
     }
+}
+
+/// What the cascades in these records reach.
+fn cascades(
+    log: &LogReader,
+    (after, through): (Option<Lsn>, Lsn),
+    Options { tables, shape, .. }: &Options,
+    definitions: Arc<Definitions>,
+) -> Result<Vec<Arc<Reach>>, feed::Error> {
+    definitions.serve(tables.clone(), Monitor::default());
+    let (tables, shape) = (tables.clone(), shape.clone());
+    let content = Content { tables, shape, language: Language::Json, report_statements: true, catch_up: None };
+    let (mut log, mut encoder) = (Committed::new(log.clone(), after, None), Encoder::new(content, definitions));
+    encoder.cascades.used = Some(Vec::new());
+    let mut nowhere = Out::new(|_| Ok(()));
+    while let Some(step) = log.next(Some(through))? {
+        encoder.encode(&mut log, &step, &mut nowhere)?;
+    }
+    Ok(encoder.cascades.used.unwrap_or_default())
 }
 
 /// The integers in these columns, each from the first image that has it.

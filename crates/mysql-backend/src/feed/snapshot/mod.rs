@@ -9,96 +9,64 @@ mod cursor;
 pub mod export;
 mod options;
 
+use std::io::{self, Write};
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use plimsoll_mysql::binlog::{Checksum, RowsEvent};
+use plimsoll_mysql::changes::line::{Opening, field};
 use plimsoll_mysql::changes::selected::{Forms, Selected};
 use plimsoll_mysql::changes::{Change, Dialect, Numbered, Operation, Row, RowChange};
 use plimsoll_mysql::server::{Flavor, Session};
 use plimsoll_node::token::Token;
 use serde::Serialize;
-use serde_json::{Value, json};
 use wal::Lsn;
 
 pub use self::catch_up::CatchUp;
 pub use self::cursor::Cursor;
 pub use self::options::Options;
-use super::Warning;
-use super::shape::{TableShape, Types};
+use super::shape::TableShape;
 use super::sql::SqlEncoder;
+use super::{Warning, line};
 use crate::snapshot::{Batch, Catalog, Error, Storage, Table, quoted};
 use crate::table_sql::key::Key;
 
-/// A line; `schemas/change.schema.json`.
+/// What a snapshot's lines begin with.
 #[derive(Serialize)]
-struct Line<'a> {
+struct Position<'a> {
     token: &'a str,
     lsn: Lsn,
     timestamp: &'a str,
-    index: u64,
-    last: bool,
-    op: &'static str,
-    snapshot: bool,
-    #[serde(flatten)]
-    body: Body<'a>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<Warning>,
 }
 
-#[derive(Serialize)]
-#[serde(untagged)]
 enum Body<'a> {
-    Json {
-        table: Option<TableName<'a>>,
-        before: (),
-        after: Option<&'a Row>,
-        #[serde(skip_serializing_if = "Vec::is_empty")]
-        key: Vec<&'a str>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        types: Option<&'a Types>,
-    },
-    Sql {
-        joins: bool,
-        sql: Value,
-    },
+    Empty,
+    Row(&'a TableShape, Option<&'a Row>),
+    Sql { sql: Vec<u8>, joins: bool },
 }
 
-#[derive(Serialize)]
-struct TableName<'a> {
-    database: &'a str,
-    name: &'a str,
-}
-
-impl<'a> Body<'a> {
-    fn row(shape: &'a TableShape, after: Option<&'a Row>) -> Self {
-        let table = &shape.table;
-        Body::Json {
-            table: Some(TableName { database: &table.database, name: &table.name }),
-            before: (),
-            after,
-            key: table.key.iter().map(|&at| table.columns[at].name.as_str()).collect(),
-            types: shape.types.as_ref(),
+impl Body<'_> {
+    fn write(self, out: &mut Vec<u8>) -> io::Result<()> {
+        match self {
+            Body::Empty => out.write_all(b",\"table\":null,\"before\":null,\"after\":null"),
+            Body::Row(shape, after) => shape.write(None, after, out),
+            Body::Sql { sql, joins } => {
+                field("joins", &joins, out)?;
+                field("sql", &line::sql_value(&sql), out)
+            }
         }
     }
+}
 
-    fn sql(sql: Vec<u8>, joins: bool) -> Self {
-        let sql = match String::from_utf8(sql) {
-            Ok(text) => json!(text),
-            Err(bytes) => json!({ "base64": STANDARD.encode(bytes.as_bytes()) }),
-        };
-        Body::Sql { joins, sql }
-    }
+fn opening(token: &str, lsn: Lsn, position: &Token) -> Opening {
+    Opening::new(&Position { token, lsn, timestamp: &position.timestamp.to_string() })
 }
 
 /// Makes the lines of one snapshot.
 pub struct Lines {
     position: Token,
-    /// The text of `position`. In a resumable snapshot, with the cursor of the last checkpoint.
-    token: String,
+    /// With the text of `position`. In a resumable snapshot, that has the cursor of the last checkpoint.
+    opening: Opening,
     lsn: Lsn,
-    timestamp: String,
     index: u64,
     tables: Vec<Arc<Reader>>,
     dialect: Dialect,
@@ -148,7 +116,7 @@ impl Lines {
         }
         let mariadb = session.flavor() == Flavor::Mariadb;
         let forms =
-            Forms { mariadb, convert_charsets: options.convert_charsets, verbatim: options.sql };
+            Forms { mariadb, convert_charsets: options.shape.convert_charsets, verbatim: options.sql };
         let (selected, special) = columns::select(session, &mut tables, forms).await?;
         // An update that moves a row across the cursor must have all its values.
         let image = session.value("SELECT @@GLOBAL.binlog_row_image").await?;
@@ -176,9 +144,8 @@ impl Lines {
         }
         let lines = Lines {
             position: token,
-            token: cursor.as_ref().map_or_else(|| token.to_string(), |cursor| cursor.token(&token)),
+            opening: opening(&cursor.as_ref().map_or_else(|| token.to_string(), |it| it.token(&token)), lsn, &token),
             lsn,
-            timestamp: token.timestamp.to_string(),
             index: 0,
             tables: readers,
             cursor,
@@ -191,30 +158,21 @@ impl Lines {
     }
 
     fn write(&mut self, op: &'static str, body: Body<'_>, out: &mut Vec<u8>) {
-        let (token, timestamp) = (&self.token, &self.timestamp);
         let last = matches!(op, "snapshot_end" | "snapshot_checkpoint");
-        let line = Line {
-            token,
-            lsn: self.lsn,
-            timestamp,
-            index: self.index,
-            last,
-            op,
-            snapshot: true,
-            body,
-            warnings: std::mem::take(&mut self.warnings),
-        };
-        serde_json::to_writer(&mut *out, &line).expect("plain data, written to memory");
-        out.push(b'\n');
+        let written = self.opening.write((self.index, last), op, out).and_then(|()| {
+            out.extend_from_slice(b",\"snapshot\":true");
+            body.write(out)?;
+            if self.warnings.is_empty() { Ok(()) } else { field("warnings", &std::mem::take(&mut self.warnings), out) }
+        });
+        written.expect("plain data, written to memory");
+        out.extend_from_slice(b"}\n");
         self.index += 1;
     }
 
     fn mark(&mut self, op: &'static str, sql: &str, joins: bool) -> Vec<u8> {
         let body = match self.encoder {
-            Some(_) => Body::sql(sql.into(), joins),
-            None => {
-                Body::Json { table: None, before: (), after: None, key: Vec::new(), types: None }
-            }
+            Some(_) => Body::Sql { sql: sql.into(), joins },
+            None => Body::Empty,
         };
         let mut out = Vec::new();
         self.write(op, body, &mut out);
@@ -225,7 +183,7 @@ impl Lines {
     pub fn start(&mut self) -> Vec<u8> {
         let mut out = self.mark("snapshot_start", "", false);
         for definition in std::mem::take(&mut self.definitions) {
-            self.write("sql", Body::sql(definition, false), &mut out);
+            self.write("sql", Body::Sql { sql: definition, joins: false }, &mut out);
         }
         out
     }
@@ -242,7 +200,7 @@ impl Lines {
         let key: Key = cursor.key.iter().map(i128::to_string).collect();
         let last = reader.selected.integers(table.key.iter().copied().zip(cursor.key.clone()));
         let last = (!key.is_empty()).then_some(&last);
-        self.write("snapshot_table", Body::row(&reader.shape, last), &mut out);
+        self.write("snapshot_table", Body::Row(&reader.shape, last), &mut out);
         (out, Some(key).filter(|key| !key.is_empty()))
     }
 
@@ -256,7 +214,7 @@ impl Lines {
         if cursor.table != name {
             (cursor.table, cursor.key) = (name, Vec::new());
         }
-        self.token = cursor.token(&self.position);
+        self.opening = opening(&cursor.token(&self.position), self.lsn, &self.position);
         self.mark("snapshot_checkpoint", "", true)
     }
 
@@ -276,7 +234,7 @@ impl Lines {
             }
             let Some(encoder) = &mut self.encoder else {
                 reader.shape.apply(&mut row);
-                self.write("insert", Body::row(&reader.shape, Some(&row)), &mut out);
+                self.write("insert", Body::Row(&reader.shape, Some(&row)), &mut out);
                 continue;
             };
             let change = Change::Row(RowChange {
@@ -291,7 +249,7 @@ impl Lines {
                 encoder.encode(&Numbered { change, index: self.index, last: false }, self.dialect);
             self.write(
                 "sql",
-                Body::sql(encoded.map_err(|why| failed(why.to_string()))?.sql, true),
+                Body::Sql { sql: encoded.map_err(|why| failed(why.to_string()))?.sql, joins: true },
                 &mut out,
             );
         }
@@ -300,7 +258,7 @@ impl Lines {
 
     /// The line that completes the snapshot.
     pub fn end(&mut self) -> Vec<u8> {
-        self.token = self.position.to_string();
+        self.opening = opening(&self.position.to_string(), self.lsn, &self.position);
         self.mark("snapshot_end", "SET foreign_key_checks=1;\n", true)
     }
 }

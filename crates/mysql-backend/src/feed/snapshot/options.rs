@@ -1,7 +1,6 @@
 //! What a consumer asks of a snapshot, and which tables that selects.
 
 use super::Cursor;
-use crate::feed::cascades::Cascades;
 use crate::feed::unmatched::{ALLOW, hint};
 use crate::feed::{Definitions, Filters, Shape, Tables, Warning};
 use crate::snapshot::Catalog;
@@ -13,7 +12,6 @@ pub struct Options {
     /// The tables to read for a consumer that has the others.
     pub added: Option<Tables>,
     pub sql: bool,
-    pub convert_charsets: bool,
     pub shape: Shape,
 }
 
@@ -52,12 +50,7 @@ impl Options {
     }
 
     /// The warnings that the feed after the snapshot would start with. Blocks its thread.
-    pub fn warnings(&self, definitions: &Definitions, mariadb: bool) -> Vec<Warning> {
-        let (tables, excluded) = (&self.tables, &self.shape.excluded);
-        let mut warnings = Filters { tables, excluded, definitions }.warnings();
-        if mariadb {
-            warnings.extend(Cascades::new(tables.clone(), self.sql).check(definitions));
-        }
-        warnings
+    pub fn warnings(&self, definitions: &Definitions) -> Vec<Warning> {
+        Filters { tables: &self.tables, excluded: &self.shape.excluded, definitions }.warnings()
     }
 }

@@ -17,7 +17,7 @@ pub fn literal(column: &Column, special: Option<Special>, value: &Value) -> Opti
         Value::Float(number) if number.is_finite() => format!("{:e}", f64::from(*number)),
         Value::Double(number) if number.is_finite() => format!("{number:e}"),
         Value::Text(text) => match column.kind.code {
-            BIGINT | DECIMAL | SET => text.clone(),
+            BIGINT | DECIMAL | SET => text.to_string(),
             BIT => u64::from_str_radix(text, 2).ok()?.to_string(),
             7 | 10..=12 | 14 | 17..=19 => {
                 format!("'{}'", text.trim_end_matches('Z').replace('T', " "))

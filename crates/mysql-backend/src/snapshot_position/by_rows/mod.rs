@@ -156,15 +156,15 @@ fn changes(
     last: Lsn,
     probes: &Arc<Probes>,
 ) -> Option<(Vec<Lsn>, History)> {
-    let (mut reader, mut history) = (Committed::new(log.clone(), base, None), History::default());
+    let (mut reader, mut history) = (Committed::new(log.clone(), Some(base), None), History::default());
     let (mut lsns, mut count) = (vec![base], 0);
-    while let Some(step) = reader.next(last).ok()? {
-        let Some(changes) = step.changes else { continue };
+    while let Some(step) = reader.next(Some(last)).ok()? {
+        let Some(changes) = reader.changes(&step).ok()? else { continue };
         for change in changes.verbatim().with_declared_columns(probes.clone()) {
             count += 1;
             let Change::Row(row) = change.ok().filter(|_| count <= ROWS_MAX)? else { return None };
-            if lsns.last() != Some(&step.lsn) {
-                lsns.push(step.lsn);
+            if lsns.last() != Some(&step.record.lsn) {
+                lsns.push(step.record.lsn);
             }
             if let Some(key) = probes.key_of(&row.table) {
                 history.add(lsns.len() - 1, &row, key);

@@ -49,7 +49,7 @@ fn add(
 ) -> anyhow::Result<()> {
     let name = transaction.gtid.as_ref().map_or(transaction.start.to_string(), ToString::to_string);
     anyhow::ensure!(transaction.class == TransactionClass::Rows, "{name} is DDL or XA");
-    for change in numbered(Changes::of(transaction, dialect)?.verbatim(), |_| true) {
+    for change in numbered(Changes::of(transaction, dialect)?.verbatim()) {
         let mut change = change?;
         let row = match &mut change.change {
             Change::Row(row) => row,

@@ -85,7 +85,7 @@ fn say(
     encoder: &mut SqlEncoder,
     text: &mut Vec<u8>,
 ) -> Result<(), changes::Error> {
-    for one in numbered(Changes::of(transaction, dialect)?.verbatim(), |_| true) {
+    for one in numbered(Changes::of(transaction, dialect)?.verbatim()) {
         let one = one?;
         match encoder.encode(&one, dialect) {
             Ok(said) => text.extend_from_slice(&said.sql),

@@ -91,7 +91,7 @@ fn literal(column: &KeyColumn, kind: ColumnType, value: &Value) -> Option<String
         (16, Value::Text(text)) => Some(u64::from_str_radix(text, 2).ok()?.to_string()),
         // DECIMAL.
         (246, Value::Text(text)) => {
-            made_of(text.strip_prefix('-').unwrap_or(text), b".").then(|| text.clone())
+            made_of(text.strip_prefix('-').unwrap_or(text), b".").then(|| text.to_string())
         }
         // Dates and times. TIMESTAMP is in UTC, like the session.
         (7 | 10..=12 | 14 | 17..=19, Value::Text(text)) => {
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn values_stay_data() {
-        let text = |text: &str| Value::Text(text.to_owned());
+        let text = |text: &str| Value::text(text);
         for (code, charset, value, expected) in [
             (3, None, Value::Ambiguous { signed: -1, unsigned: 4_294_967_295 }, Some("4294967295")),
             (8, None, text("18446744073709551614"), Some("18446744073709551614")),
@@ -159,7 +159,7 @@ mod tests {
             (17, None, text("2024-02-29T10:00:00.5Z"), Some("'2024-02-29T10:00:00.5'")),
             (18, None, text("2024'"), None),
             (15, Some("latin1"), text("';\\"), Some("_latin1 X'273b5c'")),
-            (254, None, Value::Bytes { bytes: vec![255], charset: None }, Some("X'ff0000'")),
+            (254, None, Value::Bytes { bytes: vec![255].into(), charset: None }, Some("X'ff0000'")),
             (252, None, text(&"x".repeat(2_000)), None),
         ] {
             let charset = charset.map(str::to_owned);

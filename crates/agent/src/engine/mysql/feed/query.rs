@@ -7,8 +7,8 @@ use plimsoll_replication::report::FeedStart;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::feed_request::{Refused, Request, bad};
-use super::feed_start::{Wanted, filters};
+use super::request::{Refused, Request, bad};
+use super::start::{Wanted, filters};
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -21,9 +21,8 @@ pub(crate) struct Asked {
     /// In SQL: leave out what makes triggers and scheduled events.
     #[serde(default)]
     without_triggers: bool,
-    /// In JSON: give text in legacy character sets as strings instead of base64.
-    #[serde(default)]
-    convert_charsets: bool,
+    /// In JSON: give text in legacy character sets as strings instead of base64. Default: true.
+    convert_charsets: Option<bool>,
     /// Report DML in statement format and continue, instead of ending there.
     #[serde(default)]
     report_statements: bool,
@@ -42,9 +41,8 @@ pub(crate) struct Asked {
     /// The consumer's filters change.
     #[serde(default)]
     change_filters: bool,
-    /// Give MariaDB's UUID, INET4 and INET6 values as text.
-    #[serde(default)]
-    convert_types: bool,
+    /// Give MariaDB's UUID, INET4 and INET6 values as text. Default: true.
+    convert_types: Option<bool>,
     /// Add `types` to each row.
     #[serde(default)]
     column_types: bool,
@@ -73,7 +71,7 @@ impl Asked {
     }
 
     pub(super) fn request(&self) -> Result<Request, Refused> {
-        let &Asked { convert_types, column_types, describe_ddl, convert_charsets, .. } = self;
+        let &Asked { column_types, describe_ddl, .. } = self;
         let &Asked { without_triggers, report_statements, allow_missing, .. } = self;
         let tables = |text: &Option<String>| {
             text.as_deref().map(str::parse::<Tables>).transpose().map_err(bad)
@@ -83,14 +81,15 @@ impl Asked {
         let excluded = self.exclude_columns.as_deref().map(str::parse).transpose().map_err(bad)?;
         let shape = Shape {
             excluded: excluded.unwrap_or_default(),
-            convert_types,
+            convert_charsets: self.convert_charsets.unwrap_or(true),
+            convert_types: self.convert_types.unwrap_or(true),
             column_types,
             describe_ddl,
         };
         let sql = matches!(self.format, Format::Sql);
-        if sql && (shape != Shape::default() || self.resumable || added.is_some()) {
+        if sql && (self.exclude_columns.is_some() || column_types || describe_ddl || self.resumable || added.is_some()) {
             return Err(bad(
-                "exclude_columns, convert_types, column_types, describe_ddl, resumable and \
+                "exclude_columns, column_types, describe_ddl, resumable and \
                  snapshot_tables need format=json",
             ));
         }
@@ -103,7 +102,7 @@ impl Asked {
         let interval = self.progress_interval.as_deref().map(duration).transpose();
         let interval = interval.map_err(|why| bad(format!("progress_interval: {why}")))?;
         let marks = Marks::new(interval, self.xa);
-        let options = Options { tables, added, sql, convert_charsets, shape };
+        let options = Options { tables, added, sql, shape };
         Ok(Request { options, without_triggers, report_statements, allow_missing, marks })
     }
 }

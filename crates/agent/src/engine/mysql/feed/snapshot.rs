@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use plimsoll_mysql::server::Flavor;
 use plimsoll_mysql_backend::feed::Feed;
 use plimsoll_mysql_backend::feed::snapshot::{CatchUp, Cursor, Lines};
 use plimsoll_mysql_backend::snapshot::{Contents, Error};
@@ -18,9 +17,9 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::task::spawn_blocking;
 use wal::{Body, LogReader, Lsn, Timestamp};
 
-use super::feed_request::{Refused, Request, broken_off, no_answer, unmatched};
-use super::feed_rows::{Chunks, Rows};
-use super::feed_start::UNFINISHED;
+use super::request::{Refused, Request, broken_off, no_answer, unmatched};
+use super::rows::{Chunks, Rows};
+use super::start::UNFINISHED;
 use crate::engine::mysql::definitions;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::snapshot::open::{Opened, open};
@@ -111,12 +110,11 @@ async fn prepare(
     }
     let (log, definitions) = (parts.log.reader().clone(), definitions::for_feed(parts));
     let (own, resumed) = (options.clone(), after.zip(cursor.clone()));
-    let mariadb = copy.outside().flavor() == Flavor::Mariadb;
     let reading = spawn_blocking(move || match resumed {
-        Some((after, cursor)) => (Some(CatchUp::new(&log, (after, lsn), cursor, &own)), Vec::new()),
+        Some((after, cursor)) => (Some(CatchUp::new(&log, (after, lsn), cursor, &own, definitions)), Vec::new()),
         None => {
             definitions.advance(lsn);
-            (None, own.warnings(&definitions, mariadb))
+            (None, own.warnings(&definitions))
         }
     });
     let (catch_up, warnings) = reading.await.map_err(|_| broken_off())?;

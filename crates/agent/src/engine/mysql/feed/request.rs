@@ -4,14 +4,14 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use plimsoll_mysql_backend::feed::snapshot::{CatchUp, Options};
 use plimsoll_mysql_backend::feed::sql::SqlEncoder;
-use plimsoll_mysql_backend::feed::{Feed, Filters, Language, Marks};
+use plimsoll_mysql_backend::feed::{Content, Encoder, Feed, Filters, Language, Marks};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
 use plimsoll_node::http::refuse;
 use plimsoll_replication::report;
 use wal::Lsn;
 
-use super::feed_catalog::catalog;
+use super::catalog::catalog;
 use crate::engine::mysql::definitions;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::storage::archived::Archived;
@@ -49,17 +49,17 @@ impl Request {
         after: Option<Lsn>,
         catch_up: Option<CatchUp>,
     ) -> Result<Feed, Refused> {
-        let Options { tables, sql, convert_charsets, shape, .. } = self.options.clone();
+        let Options { tables, sql, shape, .. } = self.options.clone();
         let language = match sql {
             false => Language::Json,
             true => Language::Sql(SqlEncoder::new(catalog(parts), self.without_triggers)),
         };
-        let feeds = parts.feeds.convert_charsets(convert_charsets).shape(shape).catch_up(catch_up);
-        let feeds = feeds.definitions(definitions::for_feed(parts)).marks(self.marks);
-        let (log, feeds) = (parts.log.clone(), feeds.report_statements(self.report_statements));
+        let content = Content { tables, shape, language, report_statements: self.report_statements, catch_up };
+        let encoder = Encoder::new(content, definitions::for_feed(parts));
+        let (log, feeds, marks) = (parts.log.clone(), parts.feeds.clone(), self.marks);
         let archive = parts.archived.as_ref().and_then(Archived::proven);
         let opening = tokio::task::spawn_blocking(move || {
-            feeds.open(log.reader().clone(), archive, log.visible(), after, tables, language)
+            feeds.open(log.reader().clone(), archive, log.visible(), after, encoder, marks)
         });
         let opened = opening.await.map_err(|_| broken_off())?;
         opened.map_err(|error| {
@@ -72,23 +72,24 @@ impl Request {
     }
 }
 
-pub(super) struct Refused {
+/// Why a request about the feed has failed.
+pub struct Refused {
     pub status: StatusCode,
     pub code: Code,
     pub text: String,
 }
 
 impl Refused {
-    pub fn new(status: StatusCode, code: Code, text: impl ToString) -> Refused {
+    pub(crate) fn new(status: StatusCode, code: Code, text: impl ToString) -> Refused {
         Refused { status, code, text: text.to_string() }
     }
 
-    pub fn into_response(self) -> Response {
+    pub(crate) fn into_response(self) -> Response {
         refuse(self.status, self.code, self.text)
     }
 }
 
-pub(super) fn bad(why: impl ToString) -> Refused {
+pub(crate) fn bad(why: impl ToString) -> Refused {
     Refused::new(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, why)
 }
 
@@ -96,7 +97,7 @@ pub(super) fn unmatched(why: String) -> Refused {
     Refused::new(StatusCode::NOT_FOUND, Code::FEED_FILTER, why)
 }
 
-pub(super) fn no_answer(error: report::Error) -> Refused {
+pub(crate) fn no_answer(error: report::Error) -> Refused {
     let status = match error {
         report::Error::Refused { .. } => StatusCode::CONFLICT,
         _ => StatusCode::SERVICE_UNAVAILABLE,

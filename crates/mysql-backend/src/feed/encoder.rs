@@ -1,0 +1,276 @@
+//! Turns committed transactions into lines: filters their changes, numbers them, and adds the cascades.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+
+use plimsoll_mysql::binlog::Event;
+use plimsoll_mysql::changes::line::{NamedTable, Opening, check_integers, field};
+use plimsoll_mysql::changes::statement::{excerpt, is_dml};
+use plimsoll_mysql::changes::{self, Change, Changes, Dialect, Envelope, Numbered, RowChange, TableCache, credentials};
+use plimsoll_node::token::Token;
+use serde::Serialize;
+use wal::TransactionClass;
+
+use super::cascades::{Cascade, Cascades};
+use super::monitor::Monitor;
+use super::shaping::{NO_SERVER, Shaping};
+use super::snapshot::CatchUp;
+use super::{Committed, Definitions, Error, Language, Out, Shape, Step, Tables, Warning, ddl_warnings, line, numbered};
+use crate::apply::sql::effect::Ddl;
+
+/// What a feed's lines hold.
+pub struct Content {
+    pub tables: Tables,
+    pub shape: Shape,
+    pub language: Language,
+    /// DML in statement format is a line, instead of the feed's end.
+    pub report_statements: bool,
+    /// The feed ends at a snapshot, and has only the changes to rows that the reader has.
+    pub catch_up: Option<CatchUp>,
+}
+
+/// One feed's state between transactions.
+pub struct Encoder {
+    pub(super) tables: Tables,
+    pub(super) language: Language,
+    report_statements: bool,
+    pub(super) catch_up: Option<CatchUp>,
+    pub(super) definitions: Arc<Definitions>,
+    pub(super) shaping: Shaping,
+    pub(super) cascades: Cascades,
+    numbered: numbered::Numbered,
+    decoded: TableCache,
+    /// Of the definitions that the tables were decoded with.
+    generation: u64,
+    /// For the next line.
+    warnings: Vec<Warning>,
+}
+
+/// What a line is about.
+enum Item {
+    Change(Change),
+    Cascade(Cascade),
+}
+
+/// The transaction whose lines are being written.
+struct Current {
+    envelope: Envelope,
+    opening: Opening,
+    class: TransactionClass,
+    dialect: Dialect,
+    count: u64,
+    /// The newest item and its index. Only the next one shows that it is not the last.
+    held: Option<(Item, u64)>,
+    /// It sends progress lines until the first line of a long read.
+    reading_back: Option<Monitor>,
+}
+
+#[derive(Serialize)]
+struct Description {
+    kind: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    database: Option<String>,
+    tables: Vec<NamedTable>,
+}
+
+impl Encoder {
+    /// `definitions` must have no other reader.
+    pub fn new(content: Content, definitions: Arc<Definitions>) -> Encoder {
+        let Content { tables, shape, language, report_statements, catch_up } = content;
+        let sql = matches!(language, Language::Sql(_));
+        Encoder {
+            cascades: Cascades::new(tables.clone(), shape.excluded.clone(), sql),
+            shaping: Shaping::new(shape, Arc::clone(&definitions)),
+            numbered: numbered::Numbered::default(),
+            decoded: TableCache::default(),
+            generation: definitions.generation(),
+            warnings: Vec::new(),
+            tables,
+            language,
+            report_statements,
+            catch_up,
+            definitions,
+        }
+    }
+
+    /// While the feed catches up with a snapshot, its tokens also say how far that has got.
+    pub(super) fn token_text(&self, token: &Token) -> String {
+        self.catch_up.as_ref().map_or_else(|| token.to_string(), |it| it.cursor().token(token))
+    }
+
+    /// Writes the lines of the record that `log` has just given. Call it for every record.
+    ///
+    /// # Errors
+    /// A change cannot be read or written. Earlier lines of its transaction may have been written, but not a last one.
+    pub fn encode(&mut self, log: &mut Committed, step: &Step, out: &mut Out<'_>) -> Result<(), Error> {
+        let (lsn, timestamp) = (step.record.lsn, step.record.timestamp);
+        self.definitions.see(&step.record.body);
+        if step.starts_epoch() {
+            self.forget();
+        }
+        let (Some(one), Some(changes)) = (step.transaction(), log.changes(step)?) else { return Ok(()) };
+        let token = Token { cluster: log.records.local.cluster(), epoch: step.epoch, timestamp };
+        let envelope = Envelope::new(self.token_text(&token), lsn, timestamp, one);
+        self.definitions.advance(lsn);
+        if changes.has_dml() && !self.report_statements {
+            log.changes(step)?.map_or(Ok(()), |again| self.refuse_statements(again, &envelope))?;
+        }
+        if let Some(name) = changes.reused_savepoints().find(|it| self.definitions.has_nested_savepoint(it)) {
+            return Err(line::savepoint_error(&envelope, name));
+        }
+        let (opening, dialect) = (Opening::new(&envelope), log.dialect(lsn)?);
+        let mut current = Current { envelope, opening, class: one.class, dialect, count: 0, held: None, reading_back: step.reads_back().then(|| log.monitor.clone()) };
+        let written = self.transaction(changes, &mut current, out);
+        out.warn(&mut self.warnings);
+        written
+    }
+
+    /// Fails if DML in statement format may have changed a selected table.
+    fn refuse_statements(&self, changes: Changes, envelope: &Envelope) -> Result<(), Error> {
+        for change in changes.report_statements(true).without_rows() {
+            if let Change::Statement { database, text, event } = change.map_err(|why| line::undecodable(envelope, why))?
+                && is_dml(&text, &event)
+                && self.tables.may_be_changed_by(&database, &text, &event)
+            {
+                return Err(line::statement_error(&self.language, envelope, &excerpt(&text)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops what was derived from the definitions.
+    fn forget(&mut self) {
+        (self.decoded, self.generation) = (TableCache::default(), self.definitions.generation());
+        self.shaping.forget();
+        self.numbered.forget();
+        self.cascades.forget();
+    }
+
+    fn transaction(&mut self, changes: Changes, current: &mut Current, out: &mut Out<'_>) -> Result<(), Error> {
+        if self.generation != self.definitions.generation() {
+            self.forget();
+        }
+        let changes = changes.report_statements(true).with_declared_columns(self.definitions.clone());
+        let changes = match self.language {
+            Language::Json => changes.convert_charsets(self.shaping.shape.convert_charsets),
+            Language::Sql(_) => changes.verbatim(),
+        };
+        let mut changes = changes.with_tables(std::mem::take(&mut self.decoded));
+        while let Some(change) = changes.next() {
+            match change {
+                Ok(Change::Row(row)) => self.row(row, current, out)?,
+                Ok(statement) => {
+                    drop(changes.take_tables());
+                    self.statement(statement, current, out)?;
+                }
+                Err(changes::Error::Unrepresentable { .. }) if self.definitions.take_missed() => {
+                    return Err(NO_SERVER);
+                }
+                Err(source) => return Err(line::undecodable(&current.envelope, source)),
+            }
+        }
+        self.decoded = changes.take_tables();
+        match current.held.take() {
+            Some((item, index)) => self.write(item, (index, true), current, out),
+            None => Ok(()),
+        }
+    }
+
+    fn row(&mut self, row: RowChange, current: &mut Current, out: &mut Out<'_>) -> Result<(), Error> {
+        let mut cascades = self.cascades.of(&row, &self.definitions, &mut self.warnings);
+        if !cascades.is_empty() {
+            let mariadb = current.dialect.mariadb;
+            let shape = self.shaping.table(&row.table, &current.envelope, mariadb, &mut self.warnings)?;
+            cascades.iter_mut().for_each(|cascade| cascade.convert(&shape));
+        }
+        if self.tables.wants(&row.table) {
+            let row = match &self.catch_up {
+                Some(catch_up) => catch_up.row(row).map_err(|why| line::undecodable(&current.envelope, why))?,
+                None => Some(row),
+            };
+            // A change keeps its index, wherever the snapshot's cursor is.
+            match row {
+                Some(row) => self.add(Item::Change(Change::Row(row)), current, out)?,
+                None => current.count += 1,
+            }
+        }
+        cascades.into_iter().try_for_each(|cascade| self.add(Item::Cascade(cascade), current, out))
+    }
+
+    fn statement(&mut self, change: Change, current: &mut Current, out: &mut Out<'_>) -> Result<(), Error> {
+        let Change::Statement { database, text, event } = &change else { return Ok(()) };
+        if is_dml(text, event) || line::is_rollback_marker(text) {
+            return if self.report_statements { self.add(Item::Change(change), current, out) } else { Ok(()) };
+        }
+        self.definitions.follow(&change);
+        self.forget();
+        if !self.tables.wants_change(&change) {
+            return Ok(());
+        }
+        if matches!(self.language, Language::Json) {
+            let (ddl, excluded) = (Ddl::of(database, text, event), &self.shaping.shape.excluded);
+            let has_rows = current.class == TransactionClass::CreateSelect;
+            ddl_warnings::check_excluded(&ddl, has_rows, current.envelope.lsn, &self.tables, excluded)?;
+            self.warnings.extend(ddl_warnings::of(&ddl, current.envelope.lsn, &self.tables));
+        }
+        self.add(Item::Change(change), current, out)
+    }
+
+    fn add(&mut self, item: Item, current: &mut Current, out: &mut Out<'_>) -> Result<(), Error> {
+        current.reading_back.take().inspect(Monitor::silence);
+        current.count += 1;
+        match current.held.replace((item, current.count - 1)) {
+            Some((item, index)) => self.write(item, (index, false), current, out),
+            None => Ok(()),
+        }
+    }
+
+    fn write(&mut self, item: Item, place: (u64, bool), current: &Current, out: &mut Out<'_>) -> Result<(), Error> {
+        let Current { envelope, opening, dialect, .. } = current;
+        match (item, &mut self.language) {
+            (Item::Change(change), Language::Sql(encoder)) => {
+                let one = Numbered { change, index: place.0, last: place.1 };
+                let line = line::sql(encoder, envelope, &one, *dialect)?;
+                out.warn(&mut self.warnings);
+                return Ok(out.line(&line)?);
+            }
+            (Item::Change(Change::Row(mut row)), _) => {
+                if dialect.mariadb {
+                    self.numbered
+                        .leave_out(&mut row, &self.definitions, &mut self.warnings)
+                        .map_err(|what| line::unrepresentable(envelope, &what))?;
+                }
+                let shape = self.shaping.table(&row.table, envelope, dialect.mariadb, &mut self.warnings)?;
+                row.before.iter_mut().chain(&mut row.after).for_each(|image| shape.apply(image));
+                check_integers(&row).map_err(|why| line::undecodable(envelope, why))?;
+                opening.write(place, row.operation.name(), out)?;
+                shape.write(row.before.as_ref(), row.after.as_ref(), out)?;
+            }
+            (Item::Change(Change::Statement { database, text, event }), _) => {
+                let is_ddl = !is_dml(&text, &event);
+                opening.write(place, if is_ddl { "ddl" } else { "statement" }, out)?;
+                write_statement((&database, &text, &event), is_ddl && self.shaping.shape.describe_ddl, out)?;
+            }
+            (Item::Cascade(cascade), _) => {
+                opening.write(place, "cascade", out)?;
+                cascade.write(out)?;
+            }
+        }
+        if !self.warnings.is_empty() {
+            out.warn(&mut self.warnings);
+        }
+        Ok(out.end_line()?)
+    }
+}
+
+fn write_statement((database, text, event): (&str, &str, &Event), describes: bool, out: &mut Out<'_>) -> io::Result<()> {
+    out.write_all(b",\"table\":null,\"before\":null,\"after\":null")?;
+    field("default_database", &database, out)?;
+    field("statement", &credentials::hide(text, event), out)?;
+    if describes {
+        let Ddl { kind, database, tables, .. } = Ddl::of(database, text, event);
+        let tables = tables.into_iter().map(Into::into).collect();
+        field("ddl", &Description { kind, database, tables }, out)?;
+    }
+    Ok(())
+}

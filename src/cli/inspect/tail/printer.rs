@@ -1,0 +1,113 @@
+//! Prints a feed on standard output, as JSON lines or as a script.
+
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
+
+use super::delivery::Delivery;
+use super::head::Head;
+use super::script::Script;
+use super::sink::Sink;
+use super::stdout;
+use crate::explain::{Code, Coded};
+
+pub(super) struct Printer {
+    out: BufWriter<File>,
+    /// Only its target knows what it has applied, so no position of a script is delivered.
+    script: Option<Script>,
+    delivery: Delivery<String>,
+    snapshot: Snapshot,
+}
+
+impl Printer {
+    /// With `is_snapshot`, a script refuses a target that has rows already.
+    pub fn new(mut script: Option<Script>, is_snapshot: bool) -> io::Result<Printer> {
+        let mut out = if script.is_some() { stdout::buffered()? } else { stdout::for_lines()? };
+        if let Some(script) = &mut script {
+            script.begin(&mut out)?;
+            if is_snapshot {
+                script.require_new_target(&mut out)?;
+            }
+        }
+        out.flush()?;
+        Ok(Printer { out, script, delivery: Delivery::to_stdout()?, snapshot: Snapshot::None })
+    }
+}
+
+impl Sink for Printer {
+    fn takes_parts(&self) -> bool {
+        self.script.is_none()
+    }
+
+    fn write(&mut self, head: &Head<'_>, line: &[u8]) -> io::Result<()> {
+        let op = head.op.filter(|_| head.snapshot && !head.token.is_some_and(is_checkpoint));
+        let Some(first) = self.snapshot.take(op, line) else { return Ok(()) };
+        match &mut self.script {
+            Some(script) => return script.write(line, &mut self.out),
+            // Without changes, no write would fail.
+            None if head.is_progress() => stdout::check_open()?,
+            None => {
+                [&first, line].into_iter().try_for_each(|line| self.out.write_all(line))?;
+                self.delivery.wrote(first.len() + line.len());
+            }
+        }
+        head.end().into_iter().for_each(|token| self.delivery.reached(token.to_owned()));
+        Ok(())
+    }
+
+    fn flush(&mut self) -> io::Result<Option<String>> {
+        self.out.flush()?;
+        Ok(self.delivery.delivered().pop())
+    }
+
+    fn interrupted(&mut self, why: &str) -> Result<(), Coded> {
+        self.snapshot.interrupted(why)
+    }
+}
+
+/// Whether the token is from within a resumable snapshot.
+fn is_checkpoint(token: &str) -> bool {
+    token.contains('.')
+}
+
+/// How far a snapshot has got. Without checkpoints it cannot continue, only start again.
+enum Snapshot {
+    /// None is in progress, or it is resumable.
+    None,
+    /// The first line is held back, so that the snapshot can still restart unnoticed.
+    Started(Vec<u8>),
+    Printing,
+}
+
+impl Snapshot {
+    /// Notes a line. Returns `None` to hold it back, or else what to print before it.
+    fn take(&mut self, op: Option<&str>, line: &[u8]) -> Option<Vec<u8>> {
+        let next = match (op, &*self) {
+            (Some("snapshot_start"), _) => {
+                *self = Snapshot::Started(line.to_vec());
+                return None;
+            }
+            (Some("snapshot_end"), _) => Snapshot::None,
+            (_, Snapshot::Started(_)) => Snapshot::Printing,
+            _ => return Some(Vec::new()),
+        };
+        match std::mem::replace(self, next) {
+            Snapshot::Started(first) => Some(first),
+            _ => Some(Vec::new()),
+        }
+    }
+
+    /// The feed has ended. Another one would print rows twice.
+    fn interrupted(&mut self, why: &str) -> Result<(), Coded> {
+        match self {
+            Snapshot::Printing => {
+                let text = format!(
+                    "the snapshot is incomplete: {why}. Discard its rows, and run the command again"
+                );
+                return Err(Coded::new(Code::FEED_SNAPSHOT, text));
+            }
+            Snapshot::Started(_) => *self = Snapshot::None,
+            Snapshot::None => {}
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,24 @@
+//! Where the lines of a feed go: standard output as JSON or SQL, or a merge with other feeds.
+
+use std::io;
+
+use super::head::Head;
+use crate::explain::Coded;
+
+/// The follower gives it each line once, and stores only the positions that `flush` returns.
+pub(super) trait Sink {
+    /// Whether a long line may come in parts. Only the last part's head then has `last`.
+    fn takes_parts(&self) -> bool {
+        false
+    }
+
+    fn write(&mut self, head: &Head<'_>, line: &[u8]) -> io::Result<()>;
+
+    /// Called before the follower waits. Returns a token if more lines are delivered now, up to it.
+    fn flush(&mut self) -> io::Result<Option<String>>;
+
+    /// The feed has ended. Fails if another one cannot continue it.
+    fn interrupted(&mut self, _why: &str) -> Result<(), Coded> {
+        Ok(())
+    }
+}
