@@ -195,7 +195,10 @@ pub fn json(bytes: &[u8]) {
     let Some((length, bytes)) = bytes.split_first_chunk::<2>() else { return };
     let length = usize::from(u16::from_le_bytes(*length)).min(bytes.len());
     let (document, differences) = bytes.split_at(length);
-    let Some(before) = json::document(document) else { return };
+    let (before, mut text) = (json::document(document), Vec::new());
+    let written = json::write_text(document, &mut text);
+    assert_eq!(written.map(|()| text), before.as_ref().map(json::Json::text));
+    let Some(before) = before else { return };
     is_json(&before);
     let listed = json::differences(differences);
     if let Some(after) = json::patch(before, differences) {

@@ -275,11 +275,14 @@ fn document(json: &serde_json::Value) -> Option<Json> {
         // The two parsers may read a fraction differently.
         Parsed::Number(number) if number.is_f64() => return None,
         Parsed::Null | Parsed::Bool(_) | Parsed::Number(_) => Json::Plain(json.to_string()),
-        Parsed::String(text) => Json::Text(charset::holds("utf8mb4", text).then(|| text.clone())?),
+        Parsed::String(text) => {
+            Json::Text(charset::holds("utf8mb4", text).then(|| text.clone().into_bytes())?)
+        }
         Parsed::Array(items) => Json::Array(items.iter().map(document).collect::<Option<_>>()?),
         Parsed::Object(members) => {
             let member = |(key, value): (&String, _)| {
-                charset::holds("utf8mb4", key).then_some((key.clone(), document(value)?))
+                charset::holds("utf8mb4", key)
+                    .then_some((key.clone().into_bytes(), document(value)?))
             };
             let mut members: Vec<_> = members.iter().map(member).collect::<Option<_>>()?;
             members.sort_by(|(a, _), (b, _)| (a.len(), a).cmp(&(b.len(), b)));

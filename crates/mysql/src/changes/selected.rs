@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::{Column, Detail, Row, Table, Value, value};
+use super::{Column, Detail, Row, Table, Value, json, value};
 use crate::binlog::{ColumnType, TableMap};
 use crate::charset::Charset;
 
@@ -189,6 +189,7 @@ fn convert(column: &Column, bytes: Vec<u8>) -> Option<Value> {
         STRING => return Some(value::text(column, bytes)),
         VECTOR => return value::vector(&bytes),
         GEOMETRY => return value::geometry(&bytes),
+        JSON => return Some(value::document_text(json::escape_controls(bytes))),
         _ => String::from_utf8(bytes).ok()?,
     };
     let width = usize::from(column.kind.meta);

@@ -110,17 +110,14 @@ impl Value {
             16 => Value::text(bits(kind.meta, bytes)?),
             242 => vector(bytes)?,
             245 if cell.partial => match before {
-                Some(before) => match json::patch(json::document(before)?, bytes)? {
-                    document if column.verbatim => Value::Document(document),
-                    document => Value::text(document.to_string()),
-                },
+                Some(before) => document(column, json::patch(json::document(before)?, bytes)?),
                 None => Value::Differences(json::differences(bytes)?),
             },
-            245 if column.verbatim => Value::Document(json::document(bytes)?),
+            245 if column.verbatim => document(column, json::document(bytes)?),
             245 => {
                 let mut text = Vec::with_capacity(2 * bytes.len());
                 json::write_text(bytes, &mut text)?;
-                Value::text(String::from_utf8(text).ok()?)
+                document_text(text)
             }
             246 => Value::Text(number::decimal(kind, bytes)?),
             247 => enumerated(column, number::unsigned(bytes)?)?,
@@ -169,6 +166,18 @@ fn converted(column: &Column, bytes: Bytes) -> Value {
         Some(text) => Value::text(text),
         None if is_binary => Value::Bytes { bytes, charset: None },
         None => Value::Bytes { bytes, charset: Some(charset.map_or(UNKNOWN, Charset::name)) },
+    }
+}
+
+fn document(column: &Column, json: Json) -> Value {
+    if column.verbatim && json.is_utf8() { Value::Document(json) } else { document_text(json.text()) }
+}
+
+/// A document whose text is not UTF-8 is bytes, like such a value of a text column.
+pub(super) fn document_text(text: Vec<u8>) -> Value {
+    match String::from_utf8(text) {
+        Ok(text) => Value::text(text),
+        Err(text) => Value::Bytes { bytes: text.into_bytes().into(), charset: Some(json::CHARSET) },
     }
 }
 

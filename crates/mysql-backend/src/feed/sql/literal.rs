@@ -136,8 +136,9 @@ fn part(json: &Json) -> Option<String> {
             format!("JSON_ARRAY({})", values?.join(","))
         }
         Json::Object(members) => {
-            let member =
-                |(key, value): &(String, Json)| Some(format!("{},{}", quoted(key), part(value)?));
+            let member = |(key, value): &(Vec<u8>, Json)| {
+                Some(format!("{},{}", quoted(str::from_utf8(key).ok()?), part(value)?))
+            };
             let members: Option<Vec<String>> = members.iter().map(member).collect();
             format!("JSON_OBJECT({})", members?.join(","))
         }
@@ -186,11 +187,11 @@ mod tests {
     #[test]
     fn documents_keep_their_types() {
         let plain = |text: &str| Json::Plain(text.to_owned());
-        let pure = Json::Array(vec![plain("1"), Json::Text("a'b".to_owned())]);
+        let pure = Json::Array(vec![plain("1"), Json::Text(b"a'b".to_vec())]);
         assert_eq!(document(&pure).unwrap(), "CAST('[1, \"a''b\"]' AS JSON)");
         let decimal = Json::Typed(DECIMAL, "1.50".to_owned());
         assert_eq!(document(&decimal).unwrap(), "CAST(1.50 AS JSON)");
-        let within = Json::Object(vec![("k".to_owned(), decimal), ("n".to_owned(), plain("null"))]);
+        let within = Json::Object(vec![(b"k".to_vec(), decimal), (b"n".to_vec(), plain("null"))]);
         assert_eq!(document(&within).unwrap(), "JSON_OBJECT('k',1.50,'n',CAST('null' AS JSON))");
         assert_eq!(document(&Json::Typed(252, "base64:type252:AA==".to_owned())), None);
     }

@@ -1,21 +1,20 @@
 //! Applies the differences in PARTIAL_UPDATE_ROWS to the old document, which gives the new one.
 
-use super::read::within;
-use super::{DEPTH_MAX, Json};
-use crate::binlog::reader::Reader;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 
-/// One step of a path.
-enum Leg {
-    Key(String),
-    Index(usize),
-}
+use super::path::{Leg, legs};
+use super::tree::within;
+use super::{CHARSET, DEPTH_MAX, Json};
+use crate::binlog::reader::Reader;
 
 /// One difference.
 #[derive(Debug, Clone, PartialEq, serde::Serialize)]
 pub struct Difference {
     pub op: Operation,
     /// Where: `$.key[7]`.
-    pub path: String,
+    #[serde(serialize_with = "text_or_bytes")]
+    pub path: Vec<u8>,
     /// The new value as JSON text; none where one is removed.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_text")]
     pub value: Option<Json>,
@@ -33,8 +32,18 @@ pub enum Operation {
 
 fn as_text<S: serde::Serializer>(value: &Option<Json>, to: S) -> Result<S::Ok, S::Error> {
     match value {
-        Some(value) => to.collect_str(value),
+        Some(value) => text_or_bytes(&value.text(), to),
         None => to.serialize_none(),
+    }
+}
+
+/// As the value of a text column.
+fn text_or_bytes<S: serde::Serializer>(text: &[u8], to: S) -> Result<S::Ok, S::Error> {
+    match str::from_utf8(text) {
+        Ok(text) => to.serialize_str(text),
+        Err(_) => {
+            to.collect_map([("base64", STANDARD.encode(text).as_str()), ("charset", CHARSET)])
+        }
     }
 }
 
@@ -49,7 +58,7 @@ pub fn differences(bytes: &[u8]) -> Option<Vec<Difference>> {
             2 => Operation::Remove,
             _ => return None,
         };
-        let path = std::str::from_utf8(field(&mut reader)?).ok()?.to_owned();
+        let path = field(&mut reader)?.to_vec();
         // Nested differences could otherwise build a tree that overflows the stack.
         let depth = DEPTH_MAX.checked_sub(legs(&path)?.len())?;
         let value = match op {
@@ -65,11 +74,15 @@ pub fn differences(bytes: &[u8]) -> Option<Vec<Difference>> {
 pub fn patch(mut json: Json, bytes: &[u8]) -> Option<Json> {
     for Difference { op, path, value } in differences(bytes)? {
         let mut legs = legs(&path)?;
-        match (legs.pop(), value) {
-            (None, Some(value)) if op == Operation::Replace => json = value,
-            (None, _) => return None,
-            (Some(last), Some(value)) => set(seek(&mut json, &legs)?, last, value, op)?,
-            (Some(last), None) => remove(seek(&mut json, &legs)?, &last)?,
+        if op == Operation::Replace {
+            *seek(&mut json, &legs)? = value?;
+            continue;
+        }
+        let last = legs.pop()?;
+        let parent = seek(&mut json, &legs)?;
+        match value {
+            Some(value) => insert(parent, last, value)?,
+            None => remove(parent, &last)?,
         }
     }
     Some(json)
@@ -85,26 +98,27 @@ fn seek<'a>(json: &'a mut Json, legs: &[Leg]) -> Option<&'a mut Json> {
         (Json::Object(members), Leg::Key(key)) => {
             members.iter_mut().find(|(name, _)| name == key).map(|(_, value)| value)
         }
-        (Json::Array(values), Leg::Index(index)) => values.get_mut(*index),
+        (Json::Array(values), Leg::Cell(cell)) => {
+            let index = cell.index(values.len())?;
+            values.get_mut(index)
+        }
+        // A path takes any other value for an array of one element.
+        (json, Leg::Cell(cell)) => cell.index(1).map(|_| json),
         _ => None,
     })
 }
 
-fn set(parent: &mut Json, last: Leg, value: Json, op: Operation) -> Option<()> {
+fn insert(parent: &mut Json, last: Leg, value: Json) -> Option<()> {
     match (parent, last) {
         (Json::Object(members), Leg::Key(key)) => {
-            let order = |name: &str| (name.len(), name.as_bytes().to_vec());
-            let wanted = order(&key);
-            match members.binary_search_by(|(name, _)| order(name).cmp(&wanted)) {
+            match members.binary_search_by(|(name, _)| (name.len(), name).cmp(&(key.len(), &key))) {
                 Ok(at) => members.get_mut(at)?.1 = value,
-                Err(at) if op == Operation::Insert => members.insert(at, (key, value)),
-                Err(_) => return None,
+                Err(at) => members.insert(at, (key, value)),
             }
         }
-        (Json::Array(values), Leg::Index(index)) if op == Operation::Replace => {
-            *values.get_mut(index)? = value;
+        (Json::Array(values), Leg::Cell(cell)) => {
+            values.insert(cell.insertion(values.len()), value)
         }
-        (Json::Array(values), Leg::Index(index)) => values.insert(index.min(values.len()), value),
         _ => return None,
     }
     Some(())
@@ -116,54 +130,12 @@ fn remove(parent: &mut Json, last: &Leg) -> Option<()> {
             let at = members.iter().position(|(name, _)| name == key)?;
             members.remove(at);
         }
-        (Json::Array(values), Leg::Index(index)) if *index < values.len() => {
-            values.remove(*index);
+        (Json::Array(values), Leg::Cell(cell)) => {
+            values.remove(cell.index(values.len())?);
         }
         _ => return None,
     }
     Some(())
-}
-
-/// `$.key."another key"[7]`, as the server writes it.
-fn legs(path: &str) -> Option<Vec<Leg>> {
-    // Old servers omit the `$`.
-    let mut rest = path.strip_prefix('$').unwrap_or(path);
-    let mut legs = Vec::new();
-    while !rest.is_empty() {
-        if let Some(inner) = rest.strip_prefix('[') {
-            let (index, remainder) = inner.split_once(']')?;
-            legs.push(Leg::Index(index.parse().ok()?));
-            rest = remainder;
-        } else {
-            let inner = rest.strip_prefix('.')?;
-            let end = match inner.starts_with('"') {
-                true => quoted_len(inner)?,
-                false => inner.find(['.', '[']).unwrap_or(inner.len()),
-            };
-            let (key, remainder) = inner.split_at_checked(end)?;
-            let key = match key.starts_with('"') {
-                true => serde_json::from_str(key).ok()?,
-                false => key.to_owned(),
-            };
-            legs.push(Leg::Key(key));
-            rest = remainder;
-        }
-    }
-    Some(legs)
-}
-
-/// Bytes of the quoted text that `text` begins with, quotes included.
-fn quoted_len(text: &str) -> Option<usize> {
-    let mut escaped = false;
-    for (at, byte) in text.bytes().enumerate().skip(1) {
-        match byte {
-            _ if escaped => escaped = false,
-            b'\\' => escaped = true,
-            b'"' => return Some(at + 1),
-            _ => {}
-        }
-    }
-    None
 }
 
 #[cfg(test)]
@@ -182,8 +154,8 @@ mod tests {
     fn differences_are_applied() {
         let number = |digits: &str| Json::Plain(digits.to_owned());
         let before = Json::Object(vec![
-            ("b".to_owned(), Json::Array(vec![number("1"), number("2")])),
-            ("a.b".to_owned(), number("3")),
+            (b"b".to_vec(), Json::Array(vec![number("1"), number("2")])),
+            (b"a.b".to_vec(), number("3")),
         ]);
         let seven = [5, 7, 0];
         let differences = [
@@ -204,6 +176,39 @@ mod tests {
             assert_eq!(patch(before.clone(), &difference), None);
         }
         assert_eq!(patch(before, &[9, 0]), None);
+    }
+
+    #[test]
+    fn cells_count_from_either_end() {
+        let numbers = |digits: &str| digits.chars().map(|one| Json::Plain(one.into())).collect();
+        for (before, op, path, after) in [
+            ("123", REPLACE, "$[last]", Some("127")),
+            ("123", REPLACE, "$[last-2]", Some("723")),
+            ("123", REPLACE, "$[last-3]", None),
+            ("123", REPLACE, "$[1][last][0]", Some("173")),
+            ("123", REPLACE, "$[1][1]", None),
+            ("123", INSERT, "$[last-3]", Some("7123")),
+            ("123", INSERT, "$[4294967295]", Some("1237")),
+            ("", INSERT, "$[last]", Some("7")),
+            ("123", REMOVE, "$[last-1]", Some("13")),
+            ("", REMOVE, "$[last]", None),
+            ("123", REMOVE, "$[last1]", None),
+        ] {
+            let value = if op == REMOVE { Vec::new() } else { lenenc(&[5, 7, 0]) };
+            let difference = [vec![op], lenenc(path.as_bytes()), value].concat();
+            let found = patch(Json::Array(numbers(before)), &difference);
+            assert_eq!(found, after.map(|after| Json::Array(numbers(after))), "{op} {path}");
+        }
+    }
+
+    #[test]
+    fn keys_and_strings_may_have_any_bytes() {
+        let path = b"$.\"\\\"\\\\\\n\\u0000.[\xed\xb8\x80\"";
+        let difference = [vec![INSERT], lenenc(path), lenenc(&[12, 1, 0xff])].concat();
+        let member = (b"\"\\\n\0.[\xed\xb8\x80".to_vec(), Json::Text(vec![0xff]));
+        assert_eq!(patch(Json::Object(Vec::new()), &difference), Some(Json::Object(vec![member])));
+        let shown = serde_json::to_value(differences(&difference).unwrap()).unwrap();
+        assert_eq!(shown[0]["value"], serde_json::json!({"base64": "Iv8i", "charset": "utf8mb4"}));
     }
 
     /// Each difference puts 60 levels into the innermost array of the one before.
