@@ -25,17 +25,29 @@ pub fn is_table(database: &[u8], table: &[u8]) -> bool {
             || NAMES.iter().any(|name| table == name.as_bytes()))
 }
 
-/// Whether a logged statement is DML on one such table, and on no other.
+/// Whether a logged statement is a provider's housekeeping: it changes the rows of one such table and of no other, or
+/// rotates the relay log.
 pub fn is_statement(sql: &[u8], default_database: &[u8]) -> bool {
     let mut sql = Cursor::new(Lexer::logged(sql));
-    let inserts = sql.is("INSERT|REPLACE");
-    if !sql.eat("INSERT|REPLACE|UPDATE|DELETE") {
+    sql.skip_prefix();
+    if sql.eat("FLUSH RELAY LOGS") {
+        return sql.at_end();
+    }
+    let may_join = sql.is("UPDATE|DELETE");
+    if !sql.eat("INSERT|REPLACE|UPDATE|DELETE|TRUNCATE") {
         return false;
     }
-    while sql.eat("LOW_PRIORITY|IGNORE|INTO|FROM") {}
+    while sql.eat("LOW_PRIORITY|HIGH_PRIORITY|DELAYED|QUICK|IGNORE|INTO|FROM|TABLE") {}
     let Some((database, table)) = sql.qualified_identifier() else { return false };
-    let has_one_table = inserts || sql.token().is_none() || sql.is("SET|WHERE|ORDER|LIMIT");
-    has_one_table && is_table(database.as_deref().unwrap_or(default_database), &table)
+    is_table(database.as_deref().unwrap_or(default_database), &table)
+        && (!may_join || is_last_table(sql))
+}
+
+/// `sql` is after a table's name in an UPDATE or DELETE, where an alias may follow.
+fn is_last_table(mut sql: Cursor<'_>) -> bool {
+    let ends = |sql: &Cursor<'_>| sql.at_end() || sql.is("SET|WHERE|ORDER|LIMIT");
+    sql.eat("AS");
+    ends(&sql) || sql.identifier().is_some() && ends(&sql)
 }
 
 /// Whether a transaction's events change such tables and nothing else. In doubt, they do not.
@@ -70,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_dml_on_a_single_provider_table_counts() {
+    fn only_changes_to_a_single_provider_table_count() {
         for (sql, database, expected) in [
             (
                 "INSERT INTO mysql.rds_heartbeat2(id, value) values (1,2) ON DUPLICATE KEY UPDATE value = 2",
@@ -81,6 +93,22 @@ mod tests {
             ("UPDATE heartbeat SET ts=1", "mysql", true),
             ("DELETE FROM mysql.rds_sysinfo where name = 'innodb_txn_key'", "", true),
             ("DELETE FROM mysql.rds_history", "", true),
+            (
+                "/* a */ SET STATEMENT max_statement_time=60 FOR /* b */ DELETE FROM rds_monitor",
+                "mysql",
+                true,
+            ),
+            (
+                "# a\nSET STATEMENT a=1, b='FOR' FOR INSERT INTO mysql.rds_sysinfo(a) values (1)",
+                "",
+                true,
+            ),
+            ("UPDATE mysql.rds_replication_status AS s SET s.action='x'", "", true),
+            ("SET STATEMENT a=1 FOR TRUNCATE TABLE mysql.rds_history", "", true),
+            ("flush relay logs", "", true),
+            ("FLUSH RELAY LOGS, PRIVILEGES", "", false),
+            ("SET STATEMENT a=1 FOR TRUNCATE rds_history", "shop", false),
+            ("UPDATE mysql.heartbeat h JOIN shop.t SET t.a=1", "", false),
             ("UPDATE heartbeat SET ts=1", "shop", false),
             ("UPDATE mysql.user SET x=1", "", false),
             ("UPDATE mysql.heartbeat, shop.t SET t.a=1", "", false),

@@ -33,11 +33,13 @@ async fn a_busy_server_is_copied_without_locks(kind: Kind) -> Result<()> {
     let (last, is_done) = (Cell::new(1), Cell::new(false));
     let write = async {
         let mut conn = server.root().await?;
+        let prefix =
+            if kind == Kind::Mariadb { "SET STATEMENT max_statement_time=60 FOR" } else { "" };
         while !is_done.get() {
             let id = last.get() + 1;
             conn.query_drop(format!(
                 "BEGIN; INSERT INTO shop.t VALUES ({id}, 0); UPDATE shop.t SET n = n + 1 WHERE id = 1; COMMIT; \
-                 SET binlog_format = 'STATEMENT'; REPLACE INTO mysql.rds_heartbeat2 VALUES (1, {id}); \
+                 SET binlog_format = 'STATEMENT'; {prefix} REPLACE INTO mysql.rds_heartbeat2 VALUES (1, {id}); \
                  SET binlog_format = 'ROW'"
             ))
             .await?;
@@ -58,6 +60,7 @@ async fn a_busy_server_is_copied_without_locks(kind: Kind) -> Result<()> {
     // No session of ours may still hold a metadata lock.
     let id = last.get() + 1;
     let alter = "SET lock_wait_timeout = 20; ALTER TABLE shop.t ADD note TEXT";
+    server.run("TRUNCATE TABLE mysql.rds_heartbeat2; FLUSH RELAY LOGS").await?;
     server.run(&format!("{alter}; INSERT INTO shop.t VALUES ({id}, 0, 'last')")).await?;
     let summary = format!("{id}|{}|last", id - 2);
     let query = "SELECT count(*), sum(n), max(note) FROM shop.t";

@@ -11,6 +11,7 @@ use plimsoll_mysql::binlog::{
 };
 use plimsoll_mysql::changes::Dialect;
 use plimsoll_mysql::lexer::{Lexer, Token};
+use plimsoll_mysql::provider;
 use plimsoll_mysql::server::Flavor;
 use plimsoll_mysql::sql::{Cursor, has_words, words};
 use wal::{Body, Gtid, LogReader, Lsn, Record, Transaction, TransactionClass};
@@ -260,6 +261,7 @@ impl Later {
                     let event = expand_compressed(&event, checksum, EXPANDED_MAX)?;
                     let query = QueryEvent::decode(event.body(checksum)?)?;
                     match query.role() {
+                        QueryRole::Other if provider::is_statement(query.text, query.database) => {}
                         QueryRole::Other if !is_ddl => {
                             self.current.1 = Some(head(query.text));
                             self.names_time_zones |= names_time_zones(&query);
