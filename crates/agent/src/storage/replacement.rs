@@ -164,9 +164,9 @@ pub(crate) async fn watch(parts: StorageParts) -> Coded {
         let (names, why) = match commits_without_us(config, &parts.identity, &parts.view).await {
             // The timestamp state may have gone back with it, and must not issue anything twice (I10).
             Some(_) if is_shortened && has_other_timestamp_servers(&view) => {
-                (&[LOG, TIMESTAMPS][..], "has lost committed records")
+                (&[LOG, TIMESTAMPS][..], "has lost flushed records")
             }
-            Some(_) if is_shortened => (&[LOG][..], "has lost committed records"),
+            Some(_) if is_shortened => (&[LOG][..], "has lost flushed records"),
             Some(source) if source.first > end => (&[LOG][..], "ends before the source's begins"),
             _ => continue,
         };

@@ -83,7 +83,7 @@ pub(super) fn voter_status(
     };
     if state.shortened.contains(&voter) {
         let reason = format!(
-            "its log ends before a record that it once reported as committed; stop its agent, \
+            "its log ends before a record that it once reported as flushed; stop its agent, \
              remove its log directory, start it, and run `plimsoll member replace {name}`"
         );
         return VoterStatus::Excluded { code: Code::LOG_SHORTENED, reason };

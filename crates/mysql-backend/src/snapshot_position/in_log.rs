@@ -4,6 +4,8 @@ use plimsoll_mysql::binlog::MysqlGtidSet;
 use plimsoll_node::Error;
 use wal::{BinlogPosition, Body, Cursor, Frame, LogReader, Lsn, Record};
 
+use crate::verify::unexpected;
+
 /// How many of the log's last records are searched first. The window grows until it contains the position.
 const FIRST_WINDOW: u64 = 512;
 
@@ -25,6 +27,16 @@ pub struct SnapshotPosition {
     pub end: BinlogPosition,
     /// The first transaction that is not shown; `None` where the log has none yet.
     pub next: Option<Lsn>,
+}
+
+/// Reads the log on a thread that may block.
+pub async fn read_log<T: Send + 'static, E: From<Error> + Send + 'static>(
+    log: &LogReader,
+    read: impl FnOnce(&LogReader) -> Result<T, E> + Send + 'static,
+) -> Result<T, E> {
+    let log = log.clone();
+    let done = tokio::task::spawn_blocking(move || read(&log)).await;
+    done.map_err(|_| unexpected("reading the log"))?
 }
 
 /// Finds the position among the current epoch's records. Returns `None` if the epoch has no record at or before

@@ -12,4 +12,4 @@ mod in_log;
 pub mod xa_commit;
 
 pub use begin::{begin, begin_at_mariadb};
-pub use in_log::{SnapshotPosition, UpTo, find, find_gtids, same_data};
+pub use in_log::{SnapshotPosition, UpTo, find, find_gtids, read_log, same_data};

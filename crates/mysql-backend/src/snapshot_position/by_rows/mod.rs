@@ -17,7 +17,7 @@ use wal::{BinlogPosition, LogReader, Lsn};
 use self::history::History;
 use self::probe::{Probe, Probes};
 use super::begin::OPEN;
-use super::in_log::{SnapshotPosition, UpTo, find};
+use super::in_log::{SnapshotPosition, UpTo, find, read_log};
 use crate::feed::Committed;
 use crate::gtids::lookup::{back, records, transaction};
 use crate::verify::unexpected;
@@ -66,7 +66,7 @@ impl Window {
         log: &LogReader,
         read: &mut BTreeSet<(String, String)>,
     ) -> Result<Option<SnapshotPosition>, Error> {
-        let Some((base, last)) = blocking(log, move |log| self.records(log)).await? else {
+        let Some((base, last)) = read_log(log, move |log| self.records(log)).await? else {
             return Ok(None);
         };
         let mut shown = Some(base);
@@ -77,7 +77,7 @@ impl Window {
             session.execute("ROLLBACK TO SAVEPOINT plimsoll_position").await?;
         }
         let Some(lsn) = shown else { return Ok(None) };
-        blocking(log, move |log| find(log, &UpTo::Lsn(lsn))).await
+        read_log(log, move |log| find(log, &UpTo::Lsn(lsn))).await
     }
 
     /// The last record that is certainly shown, and the last that may be.
@@ -102,16 +102,6 @@ impl Window {
     }
 }
 
-async fn blocking<T: Send + 'static>(
-    log: &LogReader,
-    read: impl FnOnce(&LogReader) -> Result<T, Error> + Send + 'static,
-) -> Result<T, Error> {
-    let log = log.clone();
-    tokio::task::spawn_blocking(move || read(&log))
-        .await
-        .map_err(|_| unexpected("reading the log"))?
-}
-
 /// Which of the records from `base` to `last` is the last one in the snapshot.
 async fn last_shown(
     session: &mut Session,
@@ -121,7 +111,7 @@ async fn last_shown(
 ) -> Result<Option<Lsn>, Error> {
     let pass = |probes: &Arc<Probes>| {
         let probes = Arc::clone(probes);
-        blocking(log, move |log| Ok(changes(log, base, last, &probes)))
+        read_log(log, move |log| Ok::<_, Error>(changes(log, base, last, &probes)))
     };
     // The first pass only finds the tables.
     let named = Arc::default();

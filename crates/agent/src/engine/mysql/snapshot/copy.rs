@@ -9,6 +9,7 @@ use plimsoll_mysql_backend::snapshot::held::Held;
 use plimsoll_mysql_backend::snapshot::{
     Batch, Digest, Error, Later, Scan, Snapshot, Storage, Table, receiver_gone,
 };
+use plimsoll_mysql_backend::snapshot_position::read_log;
 use plimsoll_mysql_backend::verify;
 use plimsoll_node::explain::Coded;
 use plimsoll_replication::report::MemberRole;
@@ -28,9 +29,7 @@ pub(crate) async fn in_log<T: Send + 'static>(
     parts: &SnapshotParts,
     read: impl FnOnce(&LogReader) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    let log = parts.log.reader().clone();
-    let done = tokio::task::spawn_blocking(move || read(&log)).await;
-    done.map_err(|error| Error::Failed(format!("reading the log has failed: {error}")))?
+    read_log(parts.log.reader(), read).await
 }
 
 /// All rows of all `tables`.

@@ -9,6 +9,7 @@ use plimsoll_mysql_backend::snapshot::{Error, Later};
 use plimsoll_mysql_backend::snapshot_position::xa_commit::Unfinished;
 use plimsoll_mysql_backend::snapshot_position::{
     SnapshotPosition, UpTo, begin, begin_at_mariadb, by_gtids, by_lock, by_rows, find, find_gtids,
+    read_log,
 };
 use plimsoll_mysql_backend::verify::{no_position, settle, unexpected};
 use plimsoll_node::config::ServerConfig;
@@ -97,7 +98,7 @@ pub(super) async fn open(
     if role == MemberRole::Replica {
         return at_replica(session).await;
     }
-    let lsn = Box::pin(at_source(parts, session, Some(server), None)).await?;
+    let lsn = Box::pin(at_source(parts, session, server, |_| true, None)).await?;
     let gone = || Error::Unavailable("the snapshot's record was removed from the log".to_owned());
     Ok((lsn, parts.log.reader().record_at(lsn)?.ok_or_else(gone)?.timestamp))
 }
@@ -120,29 +121,30 @@ async fn at_replica(session: &mut Session) -> Result<(Lsn, Timestamp), Error> {
     Err(Error::Unavailable(why.to_owned()))
 }
 
-/// Opens a snapshot that shows exactly the log up to the returned record, which is not before `at_least`. With `lock`,
-/// the last resort at MySQL is to pause new writes, from sessions on that server.
+/// Opens a snapshot that shows exactly the log up to the returned record, which is not before `at_least`. The last
+/// resort at MySQL is to pause new writes, from sessions on `server`, if `may_pause` holds at that moment.
 pub(super) async fn at_source(
     parts: &SnapshotParts,
     session: &mut Session,
-    lock: Option<&ServerConfig>,
+    server: &ServerConfig,
+    may_pause: fn(&SnapshotParts) -> bool,
     at_least: Option<Lsn>,
 ) -> Result<Lsn, plimsoll_node::Error> {
     let (started, is_external) = (Instant::now(), session.is_external());
-    let (mut lock, mut lock_due) = (lock.filter(|_| !is_external), started + LOCK_AFTER);
+    let (mut may_lock, mut lock_due) = (!is_external, started + LOCK_AFTER);
     let mut why = "the server never paused between commits";
     for attempt in (0u32..).take_while(|_| started.elapsed() < SEARCH_MAX) {
         let written = parts.log.reader().written().map(|written| written.lsn);
         let found = if session.flavor() == Flavor::Mariadb {
             Box::pin(at_mariadb(parts, session)).await?
-        } else if let Some(server) = lock.filter(|_| Instant::now() >= lock_due) {
-            let found = Box::pin(under_lock(parts, server, session)).await;
+        } else if may_lock && Instant::now() >= lock_due && may_pause(parts) {
+            let found = Box::pin(under_lock(parts, server, session, may_pause)).await;
             lock_due = Instant::now() + LOCK_PAUSE;
             // An account that may not lock goes on without.
             let is_denied =
                 |error: &plimsoll_node::Error| error.cause().is_some_and(server::Error::is_denial);
-            lock = lock.filter(|_| !found.as_ref().is_err_and(is_denied));
-            if lock.is_some() { found? } else { None }
+            may_lock = !found.as_ref().is_err_and(is_denied);
+            if may_lock { found? } else { None }
         } else if attempt % 2 == 0 && !is_external && by_gtids::is_possible(session).await? {
             if attempt > 0 {
                 sleep(by_gtids::PAUSE).await;
@@ -174,13 +176,13 @@ async fn at_mariadb(parts: &SnapshotParts, session: &mut Session) -> Attempt {
     if !unfinished.all_visible(parts.log.reader(), position.clone()).await? {
         return Ok(None);
     }
-    read_log(parts, move |log| find(log, &UpTo::Position(position))).await
+    read_log(parts.log.reader(), move |log| find(log, &UpTo::Position(position))).await
 }
 
 async fn with_gtids(parts: &SnapshotParts, session: &mut Session) -> Attempt {
     let Some(executed) = by_gtids::open(session).await? else { return Ok(None) };
     let through = logged(parts).await?;
-    read_log(parts, move |log| find_gtids(log, &executed, through)).await
+    read_log(parts.log.reader(), move |log| find_gtids(log, &executed, through)).await
 }
 
 async fn with_rows(parts: &SnapshotParts, session: &mut Session) -> Attempt {
@@ -195,7 +197,7 @@ async fn with_rows(parts: &SnapshotParts, session: &mut Session) -> Attempt {
     let later = move |log: &LogReader| {
         Later::read(log, after, false).map_err(|_| unexpected("reading the log"))
     };
-    let later = read_log(parts, later).await?;
+    let later = read_log(parts.log.reader(), later).await?;
     Ok(found.filter(|_| !read.iter().any(|(database, table)| later.may_redefine(database, table))))
 }
 
@@ -203,19 +205,15 @@ async fn under_lock(
     parts: &SnapshotParts,
     server: &ServerConfig,
     session: &mut Session,
+    may_pause: fn(&SnapshotParts) -> bool,
 ) -> Attempt {
     // Without a quorum, COMMITs that wait for their ACK would outlast the pause.
     logged(parts).await?;
+    // That wait can be long.
+    if !may_pause(parts) {
+        return Ok(None);
+    }
     let Some(position) = Box::pin(by_lock::open(session, server)).await? else { return Ok(None) };
     logged(parts).await?;
-    read_log(parts, move |log| find(log, &UpTo::Position(position))).await
-}
-
-pub(super) async fn read_log<T: Send + 'static>(
-    parts: &SnapshotParts,
-    read: impl FnOnce(&LogReader) -> Result<T, plimsoll_node::Error> + Send + 'static,
-) -> Result<T, plimsoll_node::Error> {
-    let log = parts.log.reader().clone();
-    let done = tokio::task::spawn_blocking(move || read(&log)).await;
-    done.map_err(|_| unexpected("reading the log"))?
+    read_log(parts.log.reader(), move |log| find(log, &UpTo::Position(position))).await
 }

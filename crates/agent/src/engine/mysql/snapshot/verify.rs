@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql_backend::snapshot_position::{begin, same_data};
+use plimsoll_mysql_backend::snapshot_position::{begin, read_log, same_data};
 use plimsoll_mysql_backend::verify::{self, Reading};
 use plimsoll_node::Error;
 use plimsoll_node::config::AgentServer;
@@ -11,7 +11,7 @@ use plimsoll_replication::report::{MemberRole, Protection};
 use wal::Lsn;
 
 use super::SnapshotParts;
-use super::position::{at_source, read_log, reading_session};
+use super::position::{at_source, reading_session};
 use crate::engine::mysql::eligibility::handle::Event;
 
 /// How often the lease is renewed while the source's snapshot is opened.
@@ -38,9 +38,6 @@ pub(crate) async fn source_snapshot(
     let server = role(parts, MemberRole::Source, "it must be the source")?.connection;
     let slot = parts.verifications.begin(id, member, &parts.hold)?;
     let mut session = reading_session(&server).await?;
-    // In observe mode, no commit waits for a verification.
-    let protection = parts.shared.now().protection();
-    let lock = protection.filter(|(now, _)| *now == Protection::Protected).map(|_| &server);
     let expired = async {
         loop {
             tokio::time::sleep(RENEW_EVERY).await;
@@ -50,11 +47,16 @@ pub(crate) async fn source_snapshot(
         }
     };
     let at = tokio::select! {
-        at = Box::pin(at_source(parts, &mut session, lock, at_least)) => at?,
+        at = Box::pin(at_source(parts, &mut session, &server, is_protected, at_least)) => at?,
         error = expired => return Err(error),
     };
     *slot.lock().await = Some(Reading::begin_at(session, &server).await?);
     Ok(at)
+}
+
+/// In observe mode, no commit waits for a verification.
+fn is_protected(parts: &SnapshotParts) -> bool {
+    parts.shared.now().protection().is_some_and(|(now, _)| now == Protection::Protected)
 }
 
 /// Opens a replica's snapshot at exactly `at`, and lets its applier go on.
@@ -116,7 +118,7 @@ async fn shows(parts: &SnapshotParts, at: Lsn) -> Result<(), Error> {
             return Ok(());
         }
         if let Some(now) = now
-            && read_log(parts, move |log| same_data(log, now, at)).await?
+            && read_log(parts.log.reader(), move |log| same_data(log, now, at)).await?
         {
             return Ok(());
         }
