@@ -52,7 +52,8 @@ fn is_last_table(mut sql: Cursor<'_>) -> bool {
 
 /// Whether a transaction's events change such tables and nothing else. In doubt, they do not.
 pub fn is_transaction(all: &Bytes) -> bool {
-    all.len() as u64 <= TRANSACTION_MAX && are_events(all, Checksum::Crc32)
+    let checksum = || Some(events(all).next()?.ok()?.apparent_checksum());
+    all.len() as u64 <= TRANSACTION_MAX && checksum().is_some_and(|it| are_events(all, it))
 }
 
 fn are_events(all: &Bytes, checksum: Checksum) -> bool {

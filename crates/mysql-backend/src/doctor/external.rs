@@ -12,11 +12,10 @@ use super::{checks, filters, probe};
 use crate::snapshot::hides_objects;
 
 /// Those of an ordinary source's checks that apply.
-const TOPICS: [&str; 7] = [
+const TOPICS: [&str; 6] = [
     "log_bin",
     "binlog_format",
     "binlog_row_image",
-    "binlog_checksum",
     "server_id",
     "binlog_storage_engine",
     "binlog_expiry",
@@ -43,6 +42,7 @@ pub async fn examine_external(session: &mut Session) -> Result<Vec<Finding>, Err
     found.extend(
         checks::quick(&facts).into_iter().filter(|it| TOPICS.contains(&it.topic)).map(by_owner),
     );
+    found.extend(checksum(&facts.variables));
     if facts.variables.get("gtid_mode").is_some_and(|mode| mode != "ON") {
         let what = "gtid_mode is not ON, so replication stops if a failover moves the address to another server";
         found.push(Finding::new("gtid_mode", Verdict::Warning, what));
@@ -77,6 +77,24 @@ fn by_owner(mut finding: Finding) -> Finding {
         )),
         fix => Finding { fix, ..finding },
     }
+}
+
+/// Only checksums prove that the events of MariaDB's encrypted binlog arrive decrypted.
+fn checksum(variables: &Variables) -> Option<Finding> {
+    let topic = "binlog_checksum";
+    let value = variables.get(topic)?;
+    let what = format!("{topic} is {value}");
+    Some(match value {
+        "CRC32" => Finding::good(topic, what),
+        _ if variables.is_on("encrypt_binlog") => {
+            let what = format!("{what}: an encrypted binlog cannot be read without checksums");
+            let found = Finding::new(topic, Verdict::Wrong, what);
+            by_owner(found.run([format!("SET GLOBAL {topic}=CRC32")]).refusing())
+        }
+        _ => {
+            Finding::new(topic, Verdict::Note, format!("{what}: a damaged event may go unnoticed"))
+        }
+    })
 }
 
 /// A filter judges DDL by the session's default database. `has_names`: the binlog has column names.

@@ -194,7 +194,7 @@ impl Assembler {
         Some(Assembled::FormatDescription { position: self.position.clone(), event })
     }
 
-    /// Handles a FORMAT_DESCRIPTION, which its own CRC32 verifies.
+    /// Handles a FORMAT_DESCRIPTION, which says itself whether it has a valid CRC32.
     fn format_described(
         &mut self,
         header: &EventHeader,

@@ -56,8 +56,7 @@ impl Opening {
 /// The GTID of the transaction that `chunk` begins. `None` for a later chunk.
 pub fn first_gtid(chunk: &Bytes) -> Option<wal::Gtid> {
     let event = events(chunk).next()?.ok()?;
-    // Capture needs checksums.
-    let body = event.body(Checksum::Crc32).ok()?;
+    let body = event.body(event.apparent_checksum()).ok()?;
     match event.header.kind {
         EventKind::MARIADB_GTID => Some(MariadbGtidEvent::decode(&event.header, body).ok()?.gtid),
         EventKind::GTID | EventKind::GTID_TAGGED => {

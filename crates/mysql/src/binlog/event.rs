@@ -114,6 +114,11 @@ impl Event {
     pub fn verify(&self, checksum: Checksum) -> Result<(), Error> {
         verify_crc(&self.header, &self.raw, checksum).map(drop)
     }
+
+    /// Whether it ends with its CRC32, for a caller without the format description. One in 2^32 seems to by chance.
+    pub fn apparent_checksum(&self) -> Checksum {
+        if self.verify(Checksum::Crc32).is_ok() { Checksum::Crc32 } else { Checksum::None }
+    }
 }
 
 /// Body of a raw event: between header and checksum.

@@ -23,7 +23,8 @@ const VERSION_LEN: usize = 50;
 const CREATED: std::ops::Range<usize> = 52..56;
 
 impl FormatDescription {
-    /// Decodes the raw event and verifies its CRC32, which it has even if other events have none.
+    /// Decodes the raw event. It ends with a CRC32 even if other events have none, but that is then not verified: the
+    /// server changes the event for a dump, and corrects the CRC32 only if checksums are on.
     ///
     /// # Errors
     /// [`Error::Checksum`], [`Error::Length`], [`Error::Truncated`]; [`Error::Malformed`] for a binlog version other
@@ -31,8 +32,12 @@ impl FormatDescription {
     pub fn decode(raw: &[u8]) -> Result<FormatDescription, Error> {
         let header = EventHeader::decode(raw)?;
         check_len(&header, raw.len())?;
-        verify_crc(&header, raw, Checksum::Crc32)?;
-        let mut reader = Reader::new(body_of(raw, Checksum::Crc32)?, "FORMAT_DESCRIPTION");
+        let body = body_of(raw, Checksum::Crc32)?;
+        // The last byte names the algorithm.
+        if body.last() != Some(&0) {
+            verify_crc(&header, raw, Checksum::Crc32)?;
+        }
+        let mut reader = Reader::new(body, "FORMAT_DESCRIPTION");
         let binlog_version = reader.u16()?;
         let server_version = reader.take(VERSION_LEN)?;
         let created = reader.u32()?;

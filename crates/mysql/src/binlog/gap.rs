@@ -29,7 +29,10 @@ pub fn marker(
         end: position.clone(),
         gtid: None,
         commit_micros: micros,
-        end_crc: events.last_chunk().map_or(0, |crc| u32::from_le_bytes(*crc)),
+        end_crc: events
+            .last_chunk()
+            .filter(|_| !checksum.is_empty())
+            .map_or(0, |crc| u32::from_le_bytes(*crc)),
         events,
     })
 }

@@ -236,6 +236,9 @@ fn offsets_beyond_4_gib_are_counted() {
 #[test]
 fn without_checksums_lengths_are_all_that_is_compared() {
     let format = changed(&MYSQL.events()[0], |raw| *raw.last_mut().unwrap() = 0);
+    // The server leaves the CRC32 of the file's event in a dump's changed copy.
+    let mut format = format.to_vec();
+    *format.last_mut().unwrap() ^= 1;
     let mut assembler = dump(false);
     assembler.push(&rotate("bin.000002", 4), false).unwrap();
     assembler.push(&format, false).unwrap();
@@ -253,6 +256,7 @@ fn without_checksums_lengths_are_all_that_is_compared() {
     }
     let Some(Assembled::Transaction(transaction, _)) = items else { panic!("{items:?}") };
     assert_eq!((transaction.end_crc, transaction.end.offset), (0, end));
+    assert_eq!(crate::binlog::first_gtid(&transaction.events), transaction.gtid);
 }
 
 /// The events of a transaction of rows, its row event `times` times, each longer by `more` bytes.

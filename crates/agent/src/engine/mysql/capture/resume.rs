@@ -34,7 +34,7 @@ pub(crate) struct Known {
     pub end: BinlogPosition,
     /// Of the last logged transaction.
     pub gtid: Option<Gtid>,
-    /// CRC32 of the transaction's last event, or of the header's format description, which holds the
+    /// The transaction's [`crc`], or that of the header's format description, which holds the
     /// time when the file was created.
     pub end_crc: u32,
     /// A file header ends at `end`.
@@ -78,11 +78,20 @@ pub(crate) fn file_start(position: &BinlogPosition) -> BinlogPosition {
     BinlogPosition::new(position.file.clone(), BinlogPosition::FIRST_OFFSET)
 }
 
+/// The CRC32 of its last event. Without checksums, the commit time tells it from a transaction that has got the same
+/// position and GTID after a RESET.
+fn crc(transaction: &Transaction) -> u32 {
+    match transaction.end_crc {
+        0 => crc32fast::hash(&transaction.commit_micros.to_le_bytes()),
+        crc => crc,
+    }
+}
+
 impl Known {
     /// What the binlog must contain for `last`.
     pub(crate) fn of(last: &Transaction) -> Known {
         let (end, gtid) = (last.end.clone(), last.gtid.clone());
-        Known { end, gtid, end_crc: last.end_crc, header: false }
+        Known { end, gtid, end_crc: crc(last), header: false }
     }
 
     /// What the log ends with, and where that starts.
@@ -108,11 +117,12 @@ impl Known {
         if found.end != self.end {
             return Some(format!("in its binlog that transaction ends at {}", found.end));
         }
-        (found.end_crc != self.end_crc).then(|| {
-            format!(
-                "in its binlog that transaction has CRC {:08x}, not {:08x}",
-                found.end_crc, self.end_crc
-            )
+        (crc(found) != self.end_crc).then(|| match found.end_crc {
+            0 => "in its binlog that transaction has another commit time".to_owned(),
+            crc => format!(
+                "in its binlog that transaction has CRC {crc:08x}, not {:08x}",
+                self.end_crc
+            ),
         })
     }
 
@@ -176,6 +186,13 @@ mod tests {
         for other in [other_gtid, other_end, other_crc] {
             assert!(known.differs(&other).is_some());
         }
+    }
+
+    #[test]
+    fn without_checksums_the_commit_time_is_compared() {
+        let at = |commit_micros| Transaction { end_crc: 0, commit_micros, ..found() };
+        assert_eq!(Known::of(&at(1)).differs(&at(1)), None);
+        assert!(Known::of(&at(1)).differs(&at(2)).is_some());
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use plimsoll_mysql::binlog::{self, Checksum};
+use plimsoll_mysql::binlog::{self, FormatDescription};
 use plimsoll_mysql::server::{self, Session, flushes};
 use plimsoll_mysql::tail;
 use plimsoll_mysql_backend::apply;
@@ -124,8 +124,10 @@ pub(super) async fn resume_at(
     dump.repeats = repeats;
     if has_gap {
         tracing::warn!(code = %Code::RESYNC, position = %start.position, "the log continues after a gap");
-        let origin = (identity.server_id, Checksum::Crc32);
-        let marker = binlog::gap::marker(&start.position, origin, Time::now().micros());
+        let marker = FormatDescription::decode(&start.format_description).and_then(|format| {
+            let origin = (identity.server_id, format.checksum);
+            binlog::gap::marker(&start.position, origin, Time::now().micros())
+        });
         dump.gap = Some(marker.map_err(tail::Error::from)?);
     }
     Ok((Resumed { start, was_replica }, dump))
