@@ -8,7 +8,7 @@ use plimsoll_node::explain::Code;
 
 use super::facts::{Account, Facts, Role};
 use super::finding::{Finding, Fix, Verdict};
-use super::{checks, filters, probe};
+use super::{checks, filters, probe, rds};
 use crate::snapshot::hides_objects;
 
 /// Those of an ordinary source's checks that apply.
@@ -25,7 +25,7 @@ const TOPICS: [&str; 6] = [
 const OPTIONAL: [(&str, &str); 3] =
     [("SHOW VIEW", "views"), ("TRIGGER", "triggers"), ("EVENT", "scheduled events")];
 
-/// Reads no table. No finding has statements that `doctor --fix` would run.
+/// Reads no user's table. No finding has statements that `doctor --fix` would run.
 pub async fn examine_external(session: &mut Session) -> Result<Vec<Finding>, Error> {
     let facts = Facts {
         role: Role::Source,
@@ -42,6 +42,10 @@ pub async fn examine_external(session: &mut Session) -> Result<Vec<Finding>, Err
     found.extend(
         checks::quick(&facts).into_iter().filter(|it| TOPICS.contains(&it.topic)).map(by_owner),
     );
+    if let Some(retention) = rds::retention(session, &facts.variables).await? {
+        found.retain(|other| other.topic != retention.topic);
+        found.push(retention);
+    }
     found.extend(checksum(&facts.variables));
     if facts.variables.get("gtid_mode").is_some_and(|mode| mode != "ON") {
         let what = "gtid_mode is not ON, so replication stops if a failover moves the address to another server";

@@ -26,6 +26,7 @@ mod fix;
 pub mod gtid_mode;
 mod probe;
 pub mod protection;
+mod rds;
 mod settings;
 mod waiting;
 

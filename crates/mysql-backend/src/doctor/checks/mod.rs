@@ -16,7 +16,7 @@ pub(super) use privileges::lacking_for_promotion;
 pub use readers::replica_binlog;
 pub(super) use readers::semi_sync;
 pub(super) use replica::inbound_channel;
-pub(super) use server::binlog_number;
+pub(super) use server::{KEPT_SECONDS, binlog_number};
 pub(super) use settings::demanded;
 
 /// An agent's checks before an epoch: settings, now and after a restart, and the binlog's readers.

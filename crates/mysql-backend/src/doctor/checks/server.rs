@@ -7,7 +7,7 @@ use super::super::facts::{Facts, Inventory};
 use super::super::finding::{Finding, Verdict};
 
 /// An agent that is down for longer than the binlog's retention loses its position.
-const KEPT_SECONDS: f64 = 86_400.0;
+pub(in super::super) const KEPT_SECONDS: f64 = 86_400.0;
 
 pub(super) fn version(facts: &Facts) -> Finding {
     let what = format!("{} {}", facts.flavor, facts.version);
