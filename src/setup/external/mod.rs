@@ -51,7 +51,8 @@ impl Source {
         url: &ExternalUrl,
         password_file: Option<&Path>,
     ) -> anyhow::Result<Source> {
-        let login = ServerConfig { external: true, ..any_host(&url.server)? };
+        let database = url.database.clone();
+        let login = ServerConfig { external: true, database, ..any_host(&url.server)? };
         let certificates = ServerCertificates::read(&login)?;
         let Admin { mut session, config } = Admin::log_in_at(login, password_file).await?;
         let mut findings = plimsoll_mysql_backend::doctor::examine_external(&mut session).await?;

@@ -155,11 +155,14 @@ pub(crate) fn password_file() -> String {
 /// `[agent.server]` for an external source. The CA is the copy beside the configuration.
 pub(crate) fn external(connection: &ServerConfig, password: &str, server_id: u32) -> String {
     let socket = connection.socket().map(|socket| format!("socket = {}\n", path(socket)));
+    let database =
+        connection.database.as_ref().map(|name| format!("database = {}\n", string(name)));
     format!(
-        "\n[agent.server]\nexternal = true\nhost = {host}\nport = {port}\n{socket}{tls}user = {user}\n\
+        "\n[agent.server]\nexternal = true\n{database}host = {host}\nport = {port}\n{socket}{tls}user = {user}\n\
          {password}server_id = {server_id}\n",
         host = string(&connection.host),
         port = connection.port,
+        database = database.unwrap_or_default(),
         socket = socket.unwrap_or_default(),
         tls = copied_keys(connection),
         user = string(&connection.user),

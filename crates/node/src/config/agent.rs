@@ -229,6 +229,10 @@ fn validate_server(raw: RawServer, default_id: u32, files: &Files) -> Result<Age
         let value = "0".to_owned();
         return at("agent.server.server_id", Err(Problem::Range { value, least, most }));
     }
+    let database = raw.database.map(|name| match raw.external {
+        true => non_empty(name, "write the database's name, or remove the key"),
+        false => Err(Problem::NotExternal),
+    });
     let fallback_port = raw.fallback_port;
     let mut connection = ServerConfig {
         host,
@@ -242,6 +246,7 @@ fn validate_server(raw: RawServer, default_id: u32, files: &Files) -> Result<Age
             client_certificate(raw.tls_cert, raw.tls_key, files),
         )?,
         external: raw.external,
+        database: at("agent.server.database", database.transpose())?,
         manage_settings: raw.manage_settings && !raw.external,
         option_file: raw.option_file.map(|path| files.path(path)),
         ..ServerConfig::default()

@@ -179,6 +179,9 @@ pub enum Problem {
     /// A CA would be silently unused in this TLS mode.
     #[error("is set, but would not be used; choose tls = \"verify-ca\" or \"verify-full\"")]
     UnusedCa,
+    /// A server of the cluster's own is replicated whole.
+    #[error("is set, but would not be used; remove it, or set external = true")]
+    NotExternal,
     /// A key is of no use alone.
     #[error("is missing; tls_key needs the PEM file of its certificate")]
     MissingCertificate,
@@ -256,6 +259,7 @@ impl Problem {
             | Problem::Empty(_)
             | Problem::Twice(_)
             | Problem::Start(_)
+            | Problem::NotExternal
             | Problem::Range { .. } => Code::CONFIG_VALUE,
             Problem::NoCredential | Problem::OpenWithCredential | Problem::OpenAddress(_) => {
                 Code::CONFIG_HTTP

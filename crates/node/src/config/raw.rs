@@ -186,6 +186,9 @@ pub(super) struct RawServer {
     /// REPLICATION SLAVE and REPLICATION CLIENT. The cluster stays in observe mode. Default: false.
     #[serde(default)]
     pub external: bool,
+    /// With `external`: the only database that is wanted, as in the URL of `plimsoll tail --source` or `plimsoll mirror`.
+    /// SELECT on it is then enough. Not for a cluster with a MySQL or MariaDB replica.
+    pub database: Option<String>,
     /// The server's Unix socket. If set, the agent logs in through it instead of `host` and `port`.
     pub socket: Option<PathBuf>,
     /// MySQL's `admin_port` or MariaDB's `extra_port`, used when waiting COMMITs hold every connection.

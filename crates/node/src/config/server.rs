@@ -91,6 +91,8 @@ pub struct ServerConfig {
     pub bind_address: Option<std::net::IpAddr>,
     /// `agent.server.external`: sessions only read (I31).
     pub external: bool,
+    /// `agent.server.database`: the only one that is wanted from an external source.
+    pub database: Option<String>,
     /// `agent.server.manage_settings`
     pub manage_settings: bool,
     /// `agent.server.option_file`
@@ -115,6 +117,7 @@ impl Default for ServerConfig {
             password_sha1: None,
             bind_address: None,
             external: false,
+            database: None,
             manage_settings: false,
             option_file: None,
         }

@@ -204,6 +204,7 @@ fn an_invalid_value_is_refused_with_its_key_and_the_fix() {
         ("[agent.server]", "keep_free = \"1KiB\"\n[agent.server]", "agent.keep_free", "64KiB"),
         ("[agent.server]", "[agent.server]\nsocket = \"\"", "agent.server.socket", "@@socket"),
         ("[agent.server]", &format!("[agent.server]\nsocket = \"/{}\"", "s".repeat(107)), "agent.server.socket", "107 bytes"),
+        ("[agent.server]", "[agent.server]\ndatabase = \"shop\"", "agent.server.database", "external = true"),
         ("[agent.server]", "[agent.server]\nport = 0", "agent.server.port", "1"),
         ("[agent.server]", "[agent.server]\nfallback_port = 3306", "agent.server.fallback_port", "own port"),
         ("[agent.server]", "[agent.server]\nstart = \"now\"", "agent.server.start", "current"),
