@@ -83,7 +83,9 @@ async fn purged_binlogs_need_a_resync(kind: Kind) -> Result<()> {
             "CREATE USER little IDENTIFIED BY 'reader''s secret'; GRANT SELECT ON shop.* TO little",
         )
         .await?;
-    Job::tail("little", server.port, "")?.fails_with("GRANT SELECT, REPLICATION SLAVE").await?;
+    Job::tail("little", server.port, "")?
+        .fails_with("GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.*")
+        .await?;
     Job::tail("nobody", server.port, "")?.fails_with("refused the login").await?;
     let (mut tail, mut mirror) =
         (Job::tail("reader", server.port, "")?, Job::mirror(server.port, &postgres)?);

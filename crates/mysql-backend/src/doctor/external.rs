@@ -9,7 +9,7 @@ use plimsoll_node::explain::Code;
 use super::facts::{Account, Facts, Role};
 use super::finding::{Finding, Fix, Verdict};
 use super::{checks, filters, probe, rds};
-use crate::snapshot::hides_objects;
+use crate::snapshot::{hides_objects, may_select, quoted};
 
 /// Those of an ordinary source's checks that apply.
 const TOPICS: [&str; 6] = [
@@ -25,6 +25,8 @@ const TOPICS: [&str; 6] = [
 const OPTIONAL: [(&str, &str); 3] =
     [("SHOW VIEW", "views"), ("TRIGGER", "triggers"), ("EVENT", "scheduled events")];
 
+const EVERYTHING: &str = "*.*";
+
 /// Reads no user's table. No finding has statements that `doctor --fix` would run.
 pub async fn examine_external(session: &mut Session) -> Result<Vec<Finding>, Error> {
     let facts = Facts {
@@ -37,7 +39,12 @@ pub async fn examine_external(session: &mut Session) -> Result<Vec<Finding>, Err
         readers: Vec::new(),
         own_clients: 0,
     };
-    let mut found = privileges(facts.flavor, &probe::account::account(session).await?);
+    let account = probe::account::account(session).await?;
+    let unreadable = match session.wanted_database().map(str::to_owned) {
+        Some(name) => (!may_select(session, &name).await?).then(|| format!("{}.*", quoted(&name))),
+        None => (!account.may("SELECT")).then(|| EVERYTHING.to_owned()),
+    };
+    let mut found = privileges(facts.flavor, &account, unreadable.as_deref());
     let may_read = super::sound(&found);
     found.extend(
         checks::quick(&facts).into_iter().filter(|it| TOPICS.contains(&it.topic)).map(by_owner),
@@ -124,20 +131,28 @@ fn replica(writes: Writes) -> Option<Finding> {
         .then(|| Finding::new("read_replica", Verdict::Note, what))
 }
 
-fn privileges(flavor: Flavor, account: &Account) -> Vec<Finding> {
+/// `unreadable`: the wanted tables as GRANT names them, if the account lacks SELECT on any.
+fn privileges(flavor: Flavor, account: &Account, unreadable: Option<&str>) -> Vec<Finding> {
     let reads_position =
         ["REPLICATION CLIENT", "BINLOG MONITOR", "SUPER"].iter().any(|name| account.may(name));
     let needed = [
-        ("SELECT", account.may("SELECT")),
+        ("SELECT", unreadable != Some(EVERYTHING)),
         ("REPLICATION SLAVE", account.may("REPLICATION SLAVE")),
         ("REPLICATION CLIENT", reads_position),
     ];
     let missing: Vec<&str> = needed.iter().filter(|(_, has)| !has).map(|(name, _)| *name).collect();
-    let (who, missing) = (&account.grantee, missing.join(", "));
-    if !missing.is_empty() {
-        let lacks =
-            Finding::new("privileges", Verdict::Wrong, format!("{who} lacks {missing} on *.*"));
-        let grant = format!("as an administrator: GRANT {missing} ON *.* TO {who}");
+    let global = (!missing.is_empty()).then(|| (missing.join(", "), EVERYTHING));
+    let in_database = unreadable.filter(|on| *on != EVERYTHING).map(|on| ("SELECT".to_owned(), on));
+    let who = &account.grantee;
+    let describe = |(names, on): (String, &str)| {
+        (format!("{names} on {on}"), format!("GRANT {names} ON {on} TO {who}"))
+    };
+    let (lacked, grants): (Vec<String>, Vec<String>) =
+        global.into_iter().chain(in_database).map(describe).unzip();
+    if !lacked.is_empty() {
+        let what = format!("{who} lacks {}", lacked.join(", and "));
+        let lacks = Finding::new("privileges", Verdict::Wrong, what);
+        let grant = format!("as an administrator: {}", grants.join("; "));
         return vec![lacks.by_hand(grant).code(Code::SERVER_PRIVILEGE).refusing()];
     }
     let mut found =

@@ -1,11 +1,13 @@
 //! What a server holds, apart from the rows of its tables.
 
+use std::collections::BTreeSet;
+
 use plimsoll_mysql::server::{Session, text};
 use serde::{Deserialize, Serialize};
 
 use super::accounts::GrantTable;
 use super::definition::{Blob, Contents, show_create, unless_gone};
-use super::privileges::Grants;
+use super::privileges::{Grants, Readable, may_select};
 use super::programs::Program;
 use super::table::Table;
 use super::{Error, SYSTEM_DATABASES, quoted};
@@ -50,6 +52,7 @@ impl Database {
 pub(super) async fn databases(
     session: &mut Session,
     contents: Contents,
+    readable: &Readable,
 ) -> Result<Vec<Database>, Error> {
     // MariaDB lists foreign directories, such as lost+found, with this prefix.
     let sql = format!(
@@ -59,6 +62,9 @@ pub(super) async fn databases(
     let mut databases = Vec::new();
     for row in session.rows(sql).await? {
         let name = text(&row, 0);
+        if !readable.has(&name) {
+            continue;
+        }
         let shown = show_create(session, "DATABASE", &quoted(&name), 1).await;
         let Some((_, definition)) = unless_gone(shown, contents)? else { continue };
         databases.push(Database { name, collation: text(&row, 1), definition });
@@ -70,7 +76,7 @@ pub(super) async fn databases(
 pub(super) async fn check_privileges(
     session: &mut Session,
     contents: Contents,
-) -> Result<(), Error> {
+) -> Result<Readable, Error> {
     let needed: &[&str] = match contents {
         // `plimsoll doctor` says what a copy then lacks.
         _ if session.is_external() => &["SELECT"],
@@ -83,11 +89,33 @@ pub(super) async fn check_privileges(
         true => !grants.revoked_in("SELECT").is_empty(),
         false => grants.has_revokes(),
     };
-    if is_revoked || !needed.iter().all(|privilege| grants.is_global(privilege)) {
+    if !is_revoked && needed.iter().all(|privilege| grants.is_global(privilege)) {
+        return Ok(Readable(None));
+    }
+    let wanted = session.wanted_database().filter(|_| contents != Contents::Everything);
+    let Some(wanted) = wanted.map(str::to_owned) else {
         return Err(Error::Refused(format!(
             "to read a snapshot, the agent's account needs {} on *.*, without partial revokes",
             needed.join(", ")
         )));
+    };
+    if !may_select(session, &wanted).await? {
+        return Err(Error::Refused(format!(
+            "to read a snapshot, the agent's account needs SELECT on {}.*",
+            quoted(&wanted)
+        )));
     }
-    Ok(())
+    // Its tables may refer to those of others, or be created like them.
+    let mut only = BTreeSet::from([wanted]);
+    let sql = format!(
+        "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME NOT IN {SYSTEM_DATABASES} \
+         AND SCHEMA_NAME NOT LIKE '#mysql50#%'"
+    );
+    for row in session.rows(sql).await? {
+        let name = text(&row, 0);
+        if !only.contains(&name) && may_select(session, &name).await? {
+            only.insert(name);
+        }
+    }
+    Ok(Readable(Some(only)))
 }

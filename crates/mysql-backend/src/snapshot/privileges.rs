@@ -4,7 +4,12 @@ use std::collections::BTreeSet;
 
 use plimsoll_mysql::server::{Error, Session, text};
 
-use super::SYSTEM_DATABASES;
+use super::{SYSTEM_DATABASES, quoted};
+
+const DATABASE_DENIED: u16 = 1044;
+const NO_DATABASE: u16 = 1049;
+const TABLE_DENIED: u16 = 1142;
+const NO_TABLE: u16 = 1146;
 
 /// The lines of `SHOW GRANTS`.
 pub(crate) struct Grants(Vec<String>);
@@ -43,6 +48,29 @@ impl Grants {
 
 fn lists(list: &str, privilege: &str) -> bool {
     list.split(',').map(str::trim).any(|one| one == privilege || one == "ALL PRIVILEGES")
+}
+
+/// The databases of which the account sees every table and column. `None` is all of them.
+pub(super) struct Readable(pub Option<BTreeSet<String>>);
+
+impl Readable {
+    pub fn has(&self, database: &str) -> bool {
+        self.0.as_ref().is_none_or(|only| only.contains(database))
+    }
+}
+
+/// Whether the account has SELECT on the whole database, and not just on some tables or columns.
+///
+/// The server decides, because of roles, wildcards and partial revokes. It tells only such an account that a table does
+/// not exist.
+pub(crate) async fn may_select(session: &mut Session, database: &str) -> Result<bool, Error> {
+    let sql = format!("SELECT 1 FROM {}.plimsoll_checks_privileges LIMIT 0", quoted(database));
+    let Err(error) = session.execute(sql).await else { return Ok(true) };
+    match error.number() {
+        Some(NO_DATABASE | NO_TABLE) => Ok(true),
+        Some(DATABASE_DENIED | TABLE_DENIED) => Ok(false),
+        _ => Err(error),
+    }
 }
 
 /// The schema and name of each view whose definition the account may not read. SELECT shows that they exist.

@@ -258,11 +258,11 @@ impl Snapshot {
     /// [`Error::Changed`]; [`Error::Refused`] for missing privileges; the server's.
     pub async fn catalog(&mut self, contents: Contents) -> Result<Catalog, Error> {
         let (session, second) = self.sessions();
-        catalog::check_privileges(session, contents).await?;
-        let databases = catalog::databases(session, contents).await?;
+        let readable = catalog::check_privileges(session, contents).await?;
+        let databases = catalog::databases(session, contents, &readable).await?;
         let mut catalog = Catalog {
             databases,
-            tables: table::read(session, contents).await?,
+            tables: table::read(session, contents, &readable).await?,
             is_mysql_5_7: is_mysql_5_7(session.flavor(), session.version()),
             ..Catalog::default()
         };

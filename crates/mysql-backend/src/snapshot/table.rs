@@ -7,6 +7,7 @@ use plimsoll_mysql::server::{Row, Session, text};
 use serde::{Deserialize, Serialize};
 
 use super::definition::{Blob, Contents, show_create, unless_gone};
+use super::privileges::Readable;
 use super::{Error, SYSTEM_DATABASES, Zone, quoted};
 use crate::apply::ddl::own_schema;
 use crate::table_sql::key::{KeyColumn, KeyKind};
@@ -223,7 +224,11 @@ pub(super) async fn check_time_zone(session: &mut Session, tables: &[Table]) -> 
 }
 
 /// All tables, by name.
-pub(super) async fn read(session: &mut Session, contents: Contents) -> Result<Vec<Table>, Error> {
+pub(super) async fn read(
+    session: &mut Session,
+    contents: Contents,
+    readable: &Readable,
+) -> Result<Vec<Table>, Error> {
     let theirs =
         format!("TABLE_SCHEMA NOT IN {SYSTEM_DATABASES} AND TABLE_SCHEMA NOT LIKE '#mysql50#%'");
     let name_of = |row: &Row| (text(row, 0), text(row, 1));
@@ -235,7 +240,7 @@ pub(super) async fn read(session: &mut Session, contents: Contents) -> Result<Ve
     );
     for row in session.catalog_rows(list).await? {
         let (database, name) = name_of(&row);
-        if own_schema::is_local(database.as_bytes(), name.as_bytes()) {
+        if !readable.has(&database) || own_schema::is_local(database.as_bytes(), name.as_bytes()) {
             continue;
         }
         let mut table = Table {

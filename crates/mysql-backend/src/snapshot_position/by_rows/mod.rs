@@ -122,7 +122,7 @@ async fn last_shown(
     for name in named.requested() {
         tables.extend(Probe::of(session, &name).await?.map(|probe| (name, probe)));
     }
-    let probes = Arc::new(Probes::new(tables));
+    let probes = Arc::new(Probes::new(tables, session.wanted_database()));
     let Some((lsns, history)) = pass(&probes).await? else { return Ok(None) };
     let mut candidates: Vec<usize> = (0..lsns.len()).collect();
     let mut unread = history.rows();
@@ -153,6 +153,9 @@ fn changes(
         for change in changes.verbatim().with_declared_columns(probes.clone()) {
             count += 1;
             let Change::Row(row) = change.ok().filter(|_| count <= ROWS_MAX)? else { return None };
+            if !probes.matters(&row.table) {
+                continue;
+            }
             if lsns.last() != Some(&step.record.lsn) {
                 lsns.push(step.record.lsn);
             }

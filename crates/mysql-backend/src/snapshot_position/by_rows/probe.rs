@@ -103,12 +103,21 @@ impl Probe {
 #[derive(Debug, Default)]
 pub(super) struct Probes {
     tables: HashMap<TableName, Probe>,
+    /// The only one that is read from the snapshot.
+    database: Option<String>,
     requested: Mutex<BTreeSet<TableName>>,
 }
 
 impl Probes {
-    pub fn new(tables: HashMap<TableName, Probe>) -> Probes {
-        Probes { tables, ..Probes::default() }
+    pub fn new(tables: HashMap<TableName, Probe>, database: Option<&str>) -> Probes {
+        Probes { tables, database: database.map(str::to_owned), ..Probes::default() }
+    }
+
+    /// Whether the position depends on the changes of this table. Those of another database, which the account may
+    /// not read, would leave it in doubt for as long as they go on.
+    pub fn matters(&self, logged: &changes::Table) -> bool {
+        self.database.as_ref().is_none_or(|only| *only == logged.database)
+            || self.of(logged).is_some()
     }
 
     /// The tables whose maps were read with these.

@@ -48,6 +48,7 @@ pub struct Session {
     /// A statement is running, or was cancelled or lost.
     unanswered: bool,
     external: bool,
+    database: Option<Box<str>>,
 }
 
 impl Session {
@@ -108,6 +109,7 @@ impl Session {
             deadline,
             unanswered: false,
             external: false,
+            database: None,
         };
         session.execute(session_state::internal()).await?;
         let row = session.row("SELECT @@version, @@version_comment").await?;
@@ -117,6 +119,7 @@ impl Session {
         if config.external {
             session.execute("SET SESSION TRANSACTION READ ONLY").await?;
             session.external = true;
+            session.database = config.database.as_deref().map(Box::from);
         }
         Ok(session)
     }
@@ -124,6 +127,11 @@ impl Session {
     /// Whether it is at an external source, where it refuses to change anything.
     pub fn is_external(&self) -> bool {
         self.external
+    }
+
+    /// The only database that is wanted from an external source. It is not the session's default database.
+    pub fn wanted_database(&self) -> Option<&str> {
+        self.database.as_deref()
     }
 
     fn admit(&self, sql: &[u8]) -> Result<(), Error> {

@@ -7,7 +7,9 @@ use plimsoll_mysql::binlog::MysqlGtidSet;
 use plimsoll_mysql::server::{self, Flavor};
 use plimsoll_mysql_backend::apply::applied_gtids;
 use plimsoll_mysql_backend::snapshot::held::Lock;
-use plimsoll_mysql_backend::snapshot::{Catalog, Contents, Error, Later, Snapshot, prepared_at};
+use plimsoll_mysql_backend::snapshot::{
+    Catalog, Contents, Error, Later, Snapshot, check_parents, prepared_at,
+};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
 use plimsoll_replication::report::MemberRole;
@@ -72,6 +74,7 @@ async fn attempt(parts: &SnapshotParts, contents: Contents) -> Result<Opened, Er
     };
     let mut snapshot = Snapshot::begin(session, server).await?;
     let catalog = Box::pin(snapshot.catalog(contents)).await?;
+    Box::pin(check_parents(snapshot.outside(), &catalog)).await?;
     let listed = snapshot.listed_xids().await?;
     let executed = server::gtids_in_use(snapshot.outside()).await?;
     position::catch_up(parts, role).await?;
