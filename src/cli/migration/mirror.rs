@@ -62,6 +62,7 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         return Err(Usage("TARGET: the URL must start with postgres://".to_owned()).into());
     }
     let to = PostgresUrl::parse(&args.target).map_err(|why| Usage(format!("TARGET: {why}")))?;
+    url.bound(&mut args.tables.include).map_err(Usage)?;
     let entries = [args.tables.include.clone(), args.tables.exclude.clone()].concat();
     if args.tables.include.is_empty() {
         args.tables.include.extend(url.tables());

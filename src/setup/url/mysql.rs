@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use plimsoll_mysql_backend::feed::matches;
 use plimsoll_node::config::{ClientCertificate, Secret, TlsMode};
 use plimsoll_node::server_tls::system_roots;
 
@@ -73,6 +74,27 @@ impl ExternalUrl {
     /// The pattern for all tables of the URL's database.
     pub fn tables(&self) -> Option<String> {
         self.database.as_ref().map(|name| format!("{name}.*"))
+    }
+
+    /// Narrows lists of `DATABASE.TABLE` to the URL's database. An entry that names it stays as it is, so that it still
+    /// equals the stored filter of an earlier run.
+    pub fn bound<'a>(&self, lists: impl IntoIterator<Item = &'a mut String>) -> Result<(), String> {
+        // It has no `*`, `.` or `,`, so it stands for itself in an entry.
+        let Some(database) = &self.database else { return Ok(()) };
+        let narrowed = |entry: &str| match entry.split_once('.') {
+            Some((pattern, table)) if matches(pattern, database) => {
+                Ok(format!("{database}.{table}"))
+            }
+            _ => Err(format!(
+                "the table filter {entry} matches nothing in the URL's database, {database}. Correct it, or leave \
+                 the database out of the URL. To resume an earlier run with that URL, pass its --state-dir"
+            )),
+        };
+        for list in lists {
+            let entries: Result<Vec<String>, String> = list.split(',').map(narrowed).collect();
+            *list = entries?.join(",");
+        }
+        Ok(())
     }
 }
 
@@ -195,6 +217,23 @@ mod tests {
         let url = ExternalUrl::parse("mysql://r:a%40b@db/my%20shop").unwrap();
         assert_eq!(url.server.password, Some(Secret::new("a@b")));
         assert_eq!(url.database.as_deref(), Some("my shop"));
+    }
+
+    #[test]
+    fn the_database_bounds_the_filters() {
+        let bound = |url: &str, list: &str| {
+            let mut list = list.to_owned();
+            ExternalUrl::parse(url).unwrap().bound([&mut list]).ok().map(|()| list)
+        };
+        for (list, expected) in [
+            ("*.orders,sh*.a.b,shop.*", Some("shop.orders,shop.a.b,shop.*")),
+            ("shop.t,other.t", None),
+            ("Shop.t", None),
+            ("shop_*.t", None),
+        ] {
+            assert_eq!(bound("mysql://db/shop", list).as_deref(), expected, "{list}");
+            assert_eq!(bound("mysql://db", list).as_deref(), Some(list));
+        }
     }
 
     #[test]
