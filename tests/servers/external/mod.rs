@@ -5,6 +5,7 @@ mod commands;
 mod cutover;
 mod failovers;
 mod job;
+mod least;
 mod pooler;
 mod released;
 mod server;
