@@ -18,6 +18,12 @@ SET sql_mode = ''
 [stale=t] ALTER TABLE t MODIFY h TINYINT
 [stale=t] ALTER TABLE t CONVERT TO CHARSET latin1
 [mariadb stale=t] ALTER TABLE t ADD SYSTEM VERSIONING
+[mariadb] SET system_versioning_alter_history = KEEP
+[mariadb stale=t] ALTER TABLE t ADD i INT
+[mariadb stale=t] ALTER TABLE t DROP SYSTEM VERSIONING
+[mariadb stale=t] ALTER TABLE t ADD j INT, ADD k INT, MODIFY j BIGINT
+[mariadb] SET sql_mode = ORACLE
+[mariadb stale=o] CREATE TABLE o (a DATE, b NUMBER, c NUMBER(5,2), d VARCHAR2(3), e RAW(3), f CLOB, g BLOB, h mariadb_schema.DATE)
 
 RESET
 CREATE TABLE t (a INT) PARTITION BY LIST (a) (PARTITION p VALUES IN (1, 2), PARTITION q VALUES IN (3), PARTITION r VALUES IN (4))

@@ -10,8 +10,8 @@ use mysql_async::prelude::Queryable;
 use plimsoll_mysql::binlog::{self, Checksum, EventKind, QueryEvent};
 use plimsoll_mysql::changes::{self, Changes, Dialect, Value};
 use plimsoll_mysql_backend::schema::{
-    Change, IndexDetails, IndexKind, Kind, Origin, Outcome, Partitioning, Schema, Statement, Table,
-    TableName, follow, read_definition,
+    Change, Column, Doubt, IndexDetails, IndexKind, Kind, Origin, Outcome, Partitioning, Schema,
+    Statement, Table, TableName, follow, read_definition,
 };
 
 type Rows = Vec<Vec<Value>>;
@@ -191,6 +191,15 @@ impl Oracle {
                     Some(difference) => self.fault(sql, format!("{name}: {difference}")),
                     None => table = Table { lost: None, ..ours },
                 },
+                Some(ours) if !ours.doubts(Doubt::Columns) => {
+                    let (ours, theirs) = (row_format(&ours), row_format(&table));
+                    if ours != theirs {
+                        self.fault(
+                            sql,
+                            format!("{name} has columns\n      {theirs:?}, not\n      {ours:?}"),
+                        );
+                    }
+                }
                 None if !followed.incomplete => self.fault(sql, format!("{name} is missing")),
                 _ => {}
             }
@@ -328,6 +337,18 @@ fn widened(value: &Value, kind: &Kind) -> Value {
         }
         _ => value.clone(),
     }
+}
+
+/// What it takes to read the row events of a table, even of a stale one.
+fn row_format(table: &Table) -> Vec<String> {
+    let shown = |Column { name, kind, .. }: &Column| match kind {
+        Kind::Text { charset, .. } => format!("{name} {charset}"),
+        Kind::Binary { .. } => format!("{name} binary"),
+        // external/labels.rs compares the labels, which SHOW CREATE TABLE may alter.
+        Kind::Enum(labels) | Kind::Set(labels) => format!("{name} with {} labels", labels.len()),
+        other => format!("{name} {other:?}"),
+    };
+    table.columns.iter().map(shown).collect()
 }
 
 /// The first difference in what both definitions claim to know.

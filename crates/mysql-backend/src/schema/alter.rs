@@ -9,7 +9,7 @@ use super::parse::{Alteration, Exchange, Key};
 use super::partitions::{self, Effect, Maintenance};
 use super::session::{Session, mode};
 use super::{
-    Column, Generated, IndexKind, Lost, Origin, Schema, Table, TableName, alter_columns,
+    Column, Doubt, Generated, IndexKind, Lost, Origin, Schema, Table, TableName, alter_columns,
     alter_keys, engine, tables,
 };
 
@@ -24,9 +24,11 @@ pub fn follow(
         && let Some(old) = edit.table(name)
     {
         let mut table = old.clone();
-        table.stale = table.stale.or_else(|| clauses.stale.clone());
+        for &(doubt, why) in &clauses.doubts {
+            table.make_stale(doubt, why);
+        }
         let origins = apply(edit.schema, session, old, &mut table, clauses).unwrap_or_else(|why| {
-            table.make_stale(why);
+            table.make_stale(Doubt::Columns, why);
             Vec::new()
         });
         let effect = clauses
@@ -63,6 +65,7 @@ pub fn follow(
         let reason = format!("a clause of ALTER TABLE {name} is not understood");
         edit.make_stale_where(
             |child| child.foreign_keys.iter().any(|key| key.parent == *name),
+            Doubt::Keys,
             &reason,
         );
         edit.set_incomplete(reason);
@@ -70,9 +73,14 @@ pub fn follow(
     if let Some((exchange, other)) = &clauses.exchange {
         let reason = format!("it has the rows of a partition of {name}");
         match exchange {
-            Exchange::Created => edit.create(create::unknown(other.clone(), reason)),
+            Exchange::Created => {
+                let like = tables::like(edit, other.clone(), name);
+                let mut table = Table { partitions: None, ..like };
+                table.make_stale(Doubt::Rows, reason);
+                edit.create(table);
+            }
             _ if !edit.resolves(other, false) => {}
-            Exchange::Swapped => edit.make_stale(other, &reason),
+            Exchange::Swapped => edit.make_stale(other, Doubt::Rows, &reason),
             Exchange::Absorbed => edit.remove(other),
         }
     }
@@ -84,7 +92,7 @@ pub fn follow(
             let involved = |table: &Table| {
                 table.foreign_keys.iter().any(|key| table.name == *name || key.parent == *name)
             };
-            edit.make_stale_where(involved, &reason);
+            edit.make_stale_where(involved, Doubt::Keys, &reason);
         }
         tables::rename(edit, &[(name.clone(), to.clone())], if_exists);
     }
@@ -98,6 +106,9 @@ fn may_copy_rows(clauses: &Alteration) -> bool {
 }
 
 /// Changes `table`, which is a copy of `old`.
+///
+/// # Errors
+/// Why its columns are not known.
 fn apply(
     schema: &Schema,
     session: &Session,
@@ -126,12 +137,17 @@ fn apply(
     let added = alter_keys::additions(old, table, clauses);
     keys::add(schema, session, table, &added, keys::last_number(old));
     if clauses.rename_to.is_some() && added.iter().any(|key| matches!(key, Key::Foreign(_))) {
-        return Err("a foreign key is added while the table is renamed".to_owned());
+        table.make_stale(Doubt::Keys, "a foreign key is added while the table is renamed");
     }
     let unique = |key: &Key| matches!(key, Key::Index(index) if index.kind != IndexKind::Plain);
     let reshaped = table.columns != old.columns || added.iter().any(unique);
     if clauses.options.versioned || old.versioned && reshaped {
-        return Err("a system-versioned table is changed".to_owned());
+        table.make_stale(Doubt::Rows, "a system-versioned table is changed");
+        table.versioned = !clauses.drops_versioning;
+        if table.versioned {
+            create::add_versioning(table);
+        }
+        return Ok(Vec::new());
     }
     // Without transactions, STRICT_TRANS_TABLES only looks at the first row.
     let transactional = old.engine == engine::INNODB && table.engine == engine::INNODB;
@@ -154,10 +170,13 @@ fn set_options(
 ) -> Option<String> {
     if let Some(engine) = clauses.options.engine.as_ref().filter(|&new| *new != table.engine) {
         if ![engine, &table.engine].iter().all(|one| engine::is_built_in(one, session.mariadb)) {
-            table.make_stale(format!("its engine is changed from {} to {engine}", table.engine));
+            table.make_stale(
+                Doubt::Keys,
+                format!("its engine is changed from {} to {engine}", table.engine),
+            );
         }
         if !table.foreign_keys.is_empty() {
-            table.make_stale("its engine is changed, and it had foreign keys");
+            table.make_stale(Doubt::Keys, "its engine is changed, and it had foreign keys");
         }
         table.engine.clone_from(engine);
         table.without_rows = engine::without_rows(engine);
@@ -167,7 +186,7 @@ fn set_options(
     let default =
         clauses.options.charset.as_deref().map(|to| create::charset(schema, table, Some(to)));
     if converted.is_some() && default.is_some() && converted != default {
-        table.make_stale("the statement names two character sets");
+        table.make_stale(Doubt::Columns, "the statement names two character sets");
     }
     if let Some(charset) = converted.clone().or(default) {
         table.charset = charset;
@@ -191,6 +210,7 @@ fn rename_parent_columns(edit: &mut Edit<'_>, parent: &TableName, clauses: &Alte
         let Some(child) = edit.table_mut(&child) else { continue };
         if adds_keys && child.name == *parent {
             child.make_stale(
+                Doubt::Keys,
                 "it refers to itself, and gets a foreign key while a column is renamed",
             );
         }

@@ -6,7 +6,7 @@ use super::charset::same;
 use super::defaults::{self, DefaultSpec};
 use super::parse::{Alteration, ColumnChange, Dropped, Position, fit_varchar};
 use super::session::Session;
-use super::{Column, Kind, Origin, Table, charset, conversion};
+use super::{Column, Doubt, Kind, Origin, Table, charset, conversion};
 
 /// What is known of a column of the new definition, besides the [`Column`].
 #[derive(Debug, Clone, Default)]
@@ -39,37 +39,17 @@ pub fn rearrange(
         let position = find(name, *if_exists)?;
         all.retain(|(_, source)| source.old != position);
     }
+    if clauses.drops_versioning || clauses.columns.iter().any(|change| change.spec.row_end) {
+        all.retain(|(column, _)| !column.is_implicit);
+    }
     for (from, to, if_exists) in &clauses.renamed_columns {
         let position = find(from, *if_exists)?;
         if let Some((column, _)) = all.iter_mut().find(|(_, source)| source.old == position) {
             column.name.clone_from(to);
         }
     }
-    let mut placed = Vec::new();
-    for (at, change) in clauses.columns.iter().enumerate() {
-        let position = change.old_name.as_ref().map(|name| find(name, false));
-        if is_skipped(old, clauses, at, change)? {
-            continue;
-        }
-        let source = Source {
-            old: position.transpose()?.flatten(),
-            clause: Some(at),
-            default: change.spec.default.clone(),
-        };
-        table.stale = table.stale.take().or_else(|| change.spec.doubt(&table.charset));
-        let entry = (change.spec.resolve(session, &table.charset), source);
-        if entry.1.old.is_none() {
-            placed.push((at, change, Some(entry)));
-            continue;
-        }
-        let slot = all.iter_mut().find(|(_, one)| one.old == entry.1.old && one.clause.is_none());
-        *slot.ok_or_else(|| format!("column {} is changed twice", change.spec.name))? = entry;
-        placed.push((at, change, None));
-    }
-    for (at, change, added) in placed {
-        all.extend(added);
-        place(&mut all, at, change.position.as_ref())?;
-    }
+    define(session, old, table, clauses, &mut all)?;
+    all.sort_by_key(|(column, _)| column.is_implicit);
     for (name, default) in &clauses.defaults {
         if let Some((column, source)) = all.iter_mut().find(|(one, _)| same(&one.name, name)) {
             column.default = default.as_ref().and_then(|d| defaults::shown(session, column, d));
@@ -80,6 +60,53 @@ pub fn rearrange(
     (table.columns, sources) = all.into_iter().unzip::<_, _, Vec<Column>, Vec<Source>>();
     follow_renames(old, table, &sources);
     Ok(sources)
+}
+
+/// Carries out ADD, MODIFY and CHANGE.
+fn define(
+    session: &Session,
+    old: &Table,
+    table: &mut Table,
+    clauses: &Alteration,
+    all: &mut Vec<(Column, Source)>,
+) -> Result<(), String> {
+    let mut placed = Vec::new();
+    for (at, change) in clauses.columns.iter().enumerate() {
+        let name = &change.spec.name;
+        if is_skipped(old, clauses, at, change) {
+            if !change.spec.keys.is_empty() {
+                let why = format!("the keys of the skipped column {name} may have been added");
+                table.make_stale(Doubt::Keys, why);
+            }
+            continue;
+        }
+        let position = change.old_name.as_ref().and_then(|name| old.position(name));
+        let source =
+            Source { old: position, clause: Some(at), default: change.spec.default.clone() };
+        change.spec.note_doubts(table);
+        let entry = (change.spec.resolve(session, &table.charset), source);
+        if position.is_some() {
+            let slot = all.iter_mut().find(|(_, one)| one.old == position && one.clause.is_none());
+            *slot.ok_or_else(|| format!("column {name} is changed twice"))? = entry;
+            placed.push((at, change, None));
+            continue;
+        }
+        placed.push((at, change, Some(entry)));
+    }
+    for (at, change, added) in placed {
+        // MariaDB's MODIFY of a column that the same statement adds takes it out, and adds it again.
+        if let Some(name) = change.old_name.as_ref().filter(|_| added.is_some()) {
+            let is_it = |(column, source): &(Column, Source)| {
+                session.mariadb && source.old.is_none() && same(&column.name, name)
+            };
+            let earlier = all.iter().position(is_it).ok_or_else(|| unknown(name))?;
+            all.remove(earlier);
+            table.make_stale(Doubt::Keys, format!("column {name} is added and changed at once"));
+        }
+        all.extend(added);
+        place(all, at, change.position.as_ref())?;
+    }
+    Ok(())
 }
 
 /// The server changes the expressions that name a renamed column.
@@ -109,23 +136,14 @@ fn unknown(column: &str) -> String {
 }
 
 /// Whether IF EXISTS or IF NOT EXISTS cancels a clause. They look at the old table and at earlier clauses.
-fn is_skipped(
-    old: &Table,
-    clauses: &Alteration,
-    at: usize,
-    change: &ColumnChange,
-) -> Result<bool, String> {
+fn is_skipped(old: &Table, clauses: &Alteration, at: usize, change: &ColumnChange) -> bool {
     let name = change.old_name.as_ref().unwrap_or(&change.spec.name);
     let earlier = || clauses.columns.iter().take(at).any(|other| same(&other.spec.name, name));
-    let skipped = change.conditional
+    change.conditional
         && match change.old_name {
             Some(_) => old.position(name).is_none(),
             None => old.position(name).is_some() || earlier(),
-        };
-    if skipped && !change.spec.keys.is_empty() {
-        return Err(format!("the keys of the skipped column {name} may have been added"));
-    }
-    Ok(skipped)
+        }
 }
 
 /// Moves the column of a clause. AFTER refers to the new names.
@@ -176,7 +194,9 @@ pub fn convert(table: &mut Table, sources: &[Source], to: &str) {
             doubt = Some(format!("CONVERT TO CHARACTER SET may change column {}", column.name));
         }
     }
-    table.stale = table.stale.take().or(doubt);
+    if let Some(why) = doubt {
+        table.make_stale(Doubt::Columns, why);
+    }
 }
 
 /// Where the values of each column of `table` come from.

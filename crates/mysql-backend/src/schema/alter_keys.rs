@@ -5,7 +5,7 @@ use super::charset::same;
 use super::keys;
 use super::parse::{Alteration, Dropped, Key};
 use super::session::Session;
-use super::{IndexKind, Table, engine};
+use super::{Doubt, IndexKind, Table, engine};
 
 /// Drops and renames keys.
 pub fn drop_and_rename(session: &Session, table: &mut Table, clauses: &Alteration) {
@@ -18,7 +18,10 @@ pub fn drop_and_rename(session: &Session, table: &mut Table, clauses: &Alteratio
     for (what, name, if_exists) in &clauses.drops {
         let foreign = table.foreign_keys.iter().any(|key| same(&key.name, name));
         if session.mariadb && *what == Dropped::Constraint && foreign && !only_drops_keys {
-            table.make_stale(format!("DROP CONSTRAINT may have kept foreign key {name}"));
+            table.make_stale(
+                Doubt::Keys,
+                format!("DROP CONSTRAINT may have kept foreign key {name}"),
+            );
         }
         match what {
             Dropped::Column => {}
@@ -53,7 +56,7 @@ fn find_index(table: &mut Table, name: &str, if_exists: bool) -> Option<usize> {
             && (keys::is_numbered(name, &index.name) || keys::is_numbered(name, stem))
     });
     if mistakable || position.is_none() && !if_exists && !table.plain_indexes_uncertain {
-        table.make_stale(format!("it is not certain which index is called {name}"));
+        table.make_stale(Doubt::Keys, format!("it is not certain which index is called {name}"));
     }
     position
 }
@@ -63,7 +66,10 @@ fn drop_foreign_key(table: &mut Table, name: &str, if_exists: bool) {
     table.foreign_keys.retain(|key| !same(&key.name, name));
     let dropped = count - table.foreign_keys.len();
     if dropped > 1 || dropped == 0 && !if_exists && table.engine == engine::INNODB {
-        table.make_stale(format!("it is not certain which foreign key is called {name}"));
+        table.make_stale(
+            Doubt::Keys,
+            format!("it is not certain which foreign key is called {name}"),
+        );
     }
 }
 
@@ -76,7 +82,7 @@ fn drop_constraint(session: &Session, table: &mut Table, name: &str, if_exists: 
     let check = table.checks.remove(&name.to_lowercase());
     let may_be_check = check || keys::is_generated_check(name);
     if session.mariadb && may_be_check && (foreign || unique) || check && other {
-        table.make_stale(format!("several constraints are called {name}"));
+        table.make_stale(Doubt::Keys, format!("several constraints are called {name}"));
     } else if foreign {
         drop_foreign_key(table, name, false);
     } else if !check {
@@ -97,7 +103,10 @@ pub fn additions(old: &Table, table: &mut Table, clauses: &Alteration) -> Vec<Ke
                 let name = index.name.as_ref().or(index.columns.first()).map_or("", |name| name);
                 let name = if index.primary { "PRIMARY" } else { name };
                 if table.plain_indexes_uncertain && index.kind == IndexKind::Unique {
-                    table.make_stale(format!("it is not certain whether index {name} existed"));
+                    table.make_stale(
+                        Doubt::Keys,
+                        format!("it is not certain whether index {name} existed"),
+                    );
                 }
                 let named =
                     |other: &Option<String>| other.as_ref().is_some_and(|other| same(other, name));
@@ -113,7 +122,10 @@ pub fn additions(old: &Table, table: &mut Table, clauses: &Alteration) -> Vec<Ke
                     })
                 };
                 if name.is_none() || has(old) != has(table) {
-                    table.make_stale("it is not certain whether a foreign key was added");
+                    table.make_stale(
+                        Doubt::Keys,
+                        "it is not certain whether a foreign key was added",
+                    );
                 }
                 // The index has its own IF NOT EXISTS.
                 table.plain_indexes_uncertain = true;
@@ -164,6 +176,9 @@ pub fn follow_columns(old: &Table, table: &mut Table, sources: &[Source]) {
             column.inputs.iter().filter_map(new_name).map(|n| n.to_lowercase()).collect();
     }
     if lost {
-        table.make_stale("a foreign key or a generated column has lost one of its columns");
+        table.make_stale(
+            Doubt::Keys,
+            "a foreign key or a generated column has lost one of its columns",
+        );
     }
 }

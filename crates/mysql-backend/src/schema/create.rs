@@ -5,15 +5,51 @@ use std::collections::BTreeSet;
 use super::parse::TableBody;
 use super::session::{Session, mode};
 use super::{
-    Column, ColumnDefault, IndexKind, Kind, Schema, Table, TableName, TypeDetails, engine, keys,
-    temporal,
+    Column, ColumnDefault, Doubt, IndexKind, Kind, Schema, Table, TableName, TypeDetails, engine,
+    keys, temporal,
 };
 
 /// The most columns that a server allows in a table.
 pub const COLUMNS_MAX: usize = 4096;
+const ROW_END: &str = "row_end";
 
-pub fn sequence(name: TableName) -> Table {
-    Table { name, without_rows: Some("SEQUENCE".to_owned()), ..Table::default() }
+/// With the columns of its row events. `values` is the type after `AS`.
+pub fn sequence(name: TableName, values: Option<Kind>) -> Table {
+    let integer = |bytes, unsigned| Kind::Integer { bytes, unsigned };
+    let values = values.unwrap_or(integer(8, false));
+    let columns = [
+        ("next_not_cached_value", values.clone()),
+        ("minimum_value", values.clone()),
+        ("maximum_value", values.clone()),
+        ("start_value", values),
+        ("increment", integer(8, false)),
+        ("cache_size", integer(8, true)),
+        ("cycle_option", integer(1, true)),
+        ("cycle_count", integer(8, false)),
+    ];
+    let columns = columns.into_iter().map(|(name, kind)| own_column(name, kind)).collect();
+    Table { name, columns, without_rows: Some("SEQUENCE".to_owned()), ..Table::default() }
+}
+
+/// One that the server defines.
+fn own_column(name: &str, kind: Kind) -> Column {
+    Column {
+        name: name.to_owned(),
+        kind,
+        nullable: false,
+        auto_increment: false,
+        generated: None,
+        default: None,
+        on_update_now: false,
+        details: TypeDetails::default(),
+        inputs: BTreeSet::new(),
+        formula: None,
+        volatile: false,
+        uses_time_zone: false,
+        collation: None,
+        is_row_end: false,
+        is_implicit: false,
+    }
 }
 
 /// A table of which only the name is known.
@@ -26,14 +62,14 @@ pub fn charset(schema: &Schema, table: &mut Table, named: Option<&str>) -> Strin
     let named = named.filter(|&name| name != "default").map(str::to_owned);
     let charset = named.or_else(|| schema.context.databases.get(&table.name.database).cloned());
     charset.filter(|charset| !charset.is_empty()).unwrap_or_else(|| {
-        table.make_stale("the character set of its database is not known");
+        table.make_stale(Doubt::Rows, "the character set of its database is not known");
         String::new()
     })
 }
 
 pub fn table(schema: &Schema, session: &Session, name: TableName, body: TableBody) -> Table {
     if body.options.sequence == Some(true) {
-        return sequence(name);
+        return sequence(name, body.columns.first().map(|first| first.data_type.kind.clone()));
     }
     if body.columns.len() > COLUMNS_MAX {
         return unknown(name, "the statement has too many columns");
@@ -51,15 +87,18 @@ pub fn table(schema: &Schema, session: &Session, name: TableName, body: TableBod
     table.charset = charset(schema, &mut table, body.options.charset.as_deref());
     // The binlog does not show a session's own default, and InnoDB would cascade.
     if body.options.engine.is_none() && table.engine != engine::INNODB {
-        table.make_stale("its engine is not stated, and may be InnoDB");
+        table.make_stale(Doubt::Keys, "its engine is not stated, and may be InnoDB");
     }
     if body.unknown_option {
-        table.make_stale("a table option is not understood");
+        table.make_stale(Doubt::Keys, "a table option is not understood");
     }
     if !engine::is_built_in(&table.engine, session.mariadb)
         && !session.has(mode::NO_ENGINE_SUBSTITUTION)
     {
-        table.make_stale(format!("the server may have substituted engine {}", table.engine));
+        table.make_stale(
+            Doubt::Keys,
+            format!("the server may have substituted engine {}", table.engine),
+        );
     }
     for spec in &body.columns {
         let mut column = spec.resolve(session, &table.charset);
@@ -69,7 +108,7 @@ pub fn table(schema: &Schema, session: &Session, name: TableName, body: TableBod
             column.collation = spec.collation.clone().or(inherited);
         }
         table.columns.push(column);
-        table.stale = table.stale.take().or_else(|| spec.doubt(&table.charset));
+        spec.note_doubts(&mut table);
     }
     keep_known_inputs(&mut table);
     keys::add(schema, session, &mut table, &body.keys, 0);
@@ -77,8 +116,7 @@ pub fn table(schema: &Schema, session: &Session, name: TableName, body: TableBod
         add_timestamp_defaults(&mut table, &body);
     }
     if body.options.versioned || body.columns.iter().any(|column| column.versioned) {
-        let end = body.columns.iter().find(|column| column.row_end);
-        add_versioning(&mut table, end.map(|column| column.name.as_str()));
+        add_versioning(&mut table);
     }
     table
 }
@@ -109,30 +147,25 @@ fn add_timestamp_defaults(table: &mut Table, body: &TableBody) {
     }
 }
 
-fn add_versioning(table: &mut Table, declared_end: Option<&str>) {
+/// Adds what is missing of the period's columns, in the table and in its unique keys.
+pub fn add_versioning(table: &mut Table) {
     table.versioned = true;
-    if declared_end.is_none() {
-        table.columns.extend(["row_start", "row_end"].map(|name| Column {
-            name: name.to_owned(),
-            kind: Kind::Timestamp(6),
-            nullable: false,
-            auto_increment: false,
-            generated: None,
-            default: None,
-            on_update_now: false,
-            details: TypeDetails::default(),
-            inputs: BTreeSet::new(),
-            formula: None,
-            volatile: false,
-            uses_time_zone: false,
-            collation: None,
-        }));
-    }
-    let end = declared_end.unwrap_or("row_end");
+    let declared = table.columns.iter().position(|column| column.is_row_end);
+    let end = match declared.or_else(|| table.position(ROW_END)) {
+        Some(at) => table.columns[at].name.clone(),
+        None => {
+            table.columns.extend(["row_start", ROW_END].map(|name| Column {
+                is_row_end: name == ROW_END,
+                is_implicit: true,
+                ..own_column(name, Kind::Timestamp(6))
+            }));
+            ROW_END.to_owned()
+        }
+    };
     for index in &mut table.indexes {
         let unique = matches!(index.kind, IndexKind::Primary | IndexKind::Unique);
-        if unique && !index.columns.iter().any(|column| column == end) {
-            index.columns.push(end.to_owned());
+        if unique && !index.columns.contains(&end) {
+            index.columns.push(end.clone());
         }
     }
 }

@@ -1,9 +1,9 @@
 //! CREATE, ALTER and DROP DATABASE. `None` means that the statement is not understood.
 
 use super::edit::Edit;
-use super::is_system_database;
 use super::parse::{Cursor, charset_option};
 use super::session::Session;
+use super::{Doubt, is_system_database};
 
 pub fn create(
     edit: &mut Edit<'_>,
@@ -47,7 +47,7 @@ pub fn drop(edit: &mut Edit<'_>, session: &Session, sql: &mut Cursor<'_>) -> Opt
 fn remove(edit: &mut Edit<'_>, session: &Session, database: &str) {
     if session.error != 0 {
         let reason = format!("dropping database {database} ended with error {}", session.error);
-        edit.make_stale_where(|table| table.name.database == database, &reason);
+        edit.make_stale_where(|table| table.name.database == database, Doubt::Columns, &reason);
         return edit.set_incomplete(reason);
     }
     for name in edit.names_where(|table| table.name.database == database) {

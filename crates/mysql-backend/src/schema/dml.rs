@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::edit::Edit;
 use super::parse::{Cursor, TableSyntax};
 use super::session::{Session, mode};
-use super::{Action, Context, TableName, engine, is_system_database};
+use super::{Action, Context, Doubt, TableName, engine, is_system_database};
 
 const REASON: &str = "a write was logged in statement format";
 
@@ -39,7 +39,7 @@ pub fn follow(edit: &mut Edit<'_>, session: &Session, sql: &Cursor<'_>) {
     }
     for name in &written {
         if edit.table(name).is_some_and(|table| table.without_rows.is_none()) {
-            edit.make_stale(name, REASON);
+            edit.make_stale(name, Doubt::Rows, REASON);
         }
     }
 }
@@ -52,7 +52,11 @@ pub fn follow_functions(edit: &mut Edit<'_>, session: &Session, sql: &Cursor<'_>
 }
 
 fn make_all_stale(edit: &mut Edit<'_>, detail: &str) {
-    edit.make_stale_where(|table| table.without_rows.is_none(), &format!("{REASON}, {detail}"));
+    edit.make_stale_where(
+        |table| table.without_rows.is_none(),
+        Doubt::Rows,
+        &format!("{REASON}, {detail}"),
+    );
 }
 
 fn may_call_function(context: &Context, session: &Session, mut sql: Cursor<'_>) -> bool {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Cause, Change, ForeignKey, Kind, Origin, Outcome, Partitioning, Schema, Table, TableName,
-    is_system_database, keys,
+    Cause, Change, Doubt, ForeignKey, Kind, Origin, Outcome, Partitioning, Schema, Table,
+    TableName, is_system_database, keys,
 };
 
 pub struct Edit<'a> {
@@ -87,17 +87,17 @@ impl<'a> Edit<'a> {
         }
     }
 
-    pub fn make_stale(&mut self, name: &TableName, reason: &str) {
-        if self.table(name).is_some_and(|table| table.stale.is_none())
+    pub fn make_stale(&mut self, name: &TableName, doubt: Doubt, reason: &str) {
+        if self.table(name).is_some_and(|table| !table.doubts(doubt))
             && let Some(table) = self.table_mut(name)
         {
-            table.make_stale(reason);
+            table.make_stale(doubt, reason);
         }
     }
 
-    pub fn make_stale_where(&mut self, such: impl Fn(&Table) -> bool, reason: &str) {
-        for name in self.names_where(|table| table.stale.is_none() && such(table)) {
-            self.make_stale(&name, reason);
+    pub fn make_stale_where(&mut self, such: impl Fn(&Table) -> bool, doubt: Doubt, reason: &str) {
+        for name in self.names_where(|table| !table.doubts(doubt) && such(table)) {
+            self.make_stale(&name, doubt, reason);
         }
     }
 
@@ -149,7 +149,7 @@ impl<'a> Edit<'a> {
         let known = self.table(name).is_some();
         let other = temporary || context.views.contains(name) || is_system_database(&name.database);
         if known && temporary {
-            self.make_stale(name, "a temporary table has the same name");
+            self.make_stale(name, Doubt::Columns, "a temporary table has the same name");
             self.set_incomplete(format!("{name} is both a table and a temporary table"));
         } else if !known && !other && !if_exists {
             self.set_misjudged(format!("a statement names {name}, which is not a known table"));

@@ -3,7 +3,7 @@
 use super::charset::same;
 use super::parse::{ForeignKeySpec, IndexSpec, Key};
 use super::session::Session;
-use super::{ForeignKey, Index, IndexDetails, IndexKind, Schema, Table, TableName, engine};
+use super::{Doubt, ForeignKey, Index, IndexDetails, IndexKind, Schema, Table, TableName, engine};
 
 /// More keys than a server allows in a table, by far.
 const KEYS_MAX: usize = 1024;
@@ -32,7 +32,7 @@ pub fn last_number(table: &Table) -> u64 {
 pub fn add(schema: &Schema, session: &Session, table: &mut Table, keys: &[Key], mut number: u64) {
     let checks = keys.iter().filter(|key| matches!(key, Key::Check(_))).count();
     if keys.len() - checks > KEYS_MAX {
-        return table.make_stale("the statement has too many keys");
+        return table.make_stale(Doubt::Keys, "the statement has too many keys");
     }
     // Each with the stem of its name, if the server is to name it.
     let mut indexes: Vec<_> = table.indexes.drain(..).map(|index| (index, None)).collect();
@@ -93,7 +93,7 @@ fn declared(table: &Table, names: &[String]) -> Option<Vec<String>> {
 
 fn own_columns(table: &mut Table, names: &[String]) -> Vec<String> {
     declared(table, names).unwrap_or_else(|| {
-        table.make_stale("a key has a column that is not known");
+        table.make_stale(Doubt::Columns, "a key has a column that is not known");
         names.to_vec()
     })
 }
@@ -106,7 +106,8 @@ fn index(table: &mut Table, spec: &IndexSpec) -> (Index, Option<String>) {
     }
     let first = columns.first().filter(|_| !spec.functional);
     let stem = name.is_none().then(|| first.map_or("functional_index", |name| name).to_owned());
-    let details = IndexDetails { partial: spec.partial, ..IndexDetails::default() };
+    let details =
+        IndexDetails { partial: spec.partial, hashed: spec.hashed, ..IndexDetails::default() };
     (Index { name: name.unwrap_or_default(), kind: spec.kind, columns, details }, stem)
 }
 
@@ -170,7 +171,10 @@ fn name_indexes(table: &mut Table, indexes: Vec<(Index, Option<String>)>) {
         } else if let Some(position) = taken(&index.name) {
             let earlier = table.indexes.remove(position);
             if earlier.kind != IndexKind::Plain || !table.plain_indexes_uncertain {
-                table.make_stale(format!("index {} was thought to exist already", index.name));
+                table.make_stale(
+                    Doubt::Keys,
+                    format!("index {} was thought to exist already", index.name),
+                );
             }
         }
         table.indexes.push(index);
@@ -191,7 +195,7 @@ fn add_foreign_key(
     let given = spec.name.clone().or_else(|| spec.index_name.clone().filter(|_| session.mariadb));
     let name = given.filter(|name| !name.is_empty()).unwrap_or_else(|| {
         if session.mariadb && session.version >= 120_100 {
-            table.make_stale("this version of MariaDB names foreign keys differently");
+            table.make_stale(Doubt::Keys, "this version of MariaDB names foreign keys differently");
         }
         *number += 1;
         format!("{}_ibfk_{number}", table.name.name)
@@ -211,10 +215,13 @@ fn add_foreign_key(
     let parent_columns = parent_columns.unwrap_or_else(|| spec.parent_columns.clone());
     let columns = own_columns(table, &spec.columns);
     if parent_columns.len() != columns.len() {
-        table.make_stale(format!("foreign key {name} does not name the parent's columns"));
+        table.make_stale(
+            Doubt::Keys,
+            format!("foreign key {name} does not name the parent's columns"),
+        );
     }
     if table.foreign_keys.iter().any(|key| key.name == name) {
-        table.make_stale(format!("foreign key {name} was thought to exist already"));
+        table.make_stale(Doubt::Keys, format!("foreign key {name} was thought to exist already"));
     }
     let (on_delete, on_update) = (spec.on_delete, spec.on_update);
     let key = ForeignKey {

@@ -1,7 +1,8 @@
 //! Follows the source's DDL, to know each table's definition as of any log record. Pure.
 //!
 //! Table maps lack defaults, renames and foreign keys, and a server shows only today's definitions. Whatever is not
-//! understood here with certainty makes a table [stale](Table::stale), so that it is copied again.
+//! understood here with certainty makes a table [stale](Table::stale), so that it is copied again. Its row events can
+//! still be read, unless the [`Doubt`] reaches its columns.
 
 mod alter;
 mod alter_columns;
@@ -32,9 +33,9 @@ mod tests;
 pub use export::{Export, ExportedTable, context_of, from_record, is_record, table_of, to_record};
 pub use misleading::Misleading;
 pub use model::{
-    Action, Cause, Column, ColumnDefault, Context, DateFunction, ForeignKey, Generated, Index,
-    IndexDetails, IndexKind, Kind, Lost, Partitioning, Schema, Table, TableName, TypeDetails,
-    Values, is_system_database,
+    Action, Cause, Column, ColumnDefault, Context, DateFunction, Doubt, ForeignKey, Generated,
+    Index, IndexDetails, IndexKind, Kind, Lost, Partitioning, Schema, Table, TableName,
+    TypeDetails, Values, is_system_database,
 };
 pub(crate) use model::{Formula, Partition, PartitionKey};
 pub use partitions::{Removed, Span};
@@ -150,7 +151,7 @@ pub fn read_definition(context: &Context, name: TableName, sql: &[u8]) -> Result
     let session = Session::showing(context);
     let mut sql = Cursor::new(session.lexer(&text));
     if sql.eat("CREATE SEQUENCE") {
-        return Ok(create::sequence(name));
+        return Ok(create::sequence(name, parse::sequence_type(&mut sql, &session)));
     }
     let named = sql.eat("CREATE TABLE") && sql.qualified_name().is_some();
     let Some(body) = named.then(|| parse::table_body(&mut sql, &session)).flatten() else {
@@ -159,6 +160,6 @@ pub fn read_definition(context: &Context, name: TableName, sql: &[u8]) -> Result
     };
     let mut table = create::table(&Schema::default(), &session, name, body);
     // What is in doubt about a statement is settled in the server's own text.
-    table.stale = None;
+    (table.stale, table.doubt) = (None, Doubt::default());
     Ok(table)
 }

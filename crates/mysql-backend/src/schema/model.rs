@@ -92,8 +92,10 @@ pub struct Table {
     pub has_triggers: bool,
     /// What it is, if it has no rows to replicate: `SEQUENCE`, `BLACKHOLE`, `FEDERATED`, `MERGE`, ...
     pub without_rows: Option<String>,
-    /// Why its definition may be wrong. Its rows must be copied again too.
+    /// Why the log does not determine it. A replica must read its definition again, and copy its rows.
     pub stale: Option<String>,
+    /// How much of a stale table is in doubt. The default for any other.
+    pub doubt: Doubt,
     /// Why only its rows must be copied again.
     pub lost: Option<Lost>,
     pub partitions: Option<Partitioning>,
@@ -103,6 +105,19 @@ pub struct Table {
     pub checks: BTreeSet<String>,
     /// The server may have other plain indexes than these: it silently drops those that it made for foreign keys.
     pub plain_indexes_uncertain: bool,
+}
+
+/// What may be wrong about a stale table. Each includes those before it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Doubt {
+    /// Its rows, and what neither names nor decodes a value: defaults, lengths, checks and partitions.
+    Rows,
+    /// Its indexes, foreign keys and engine, and which columns take NULL.
+    Keys,
+    /// The names, order, types or character sets of its columns.
+    #[default]
+    Columns,
 }
 
 /// Why PostgreSQL lacks a table's current rows.
@@ -140,9 +155,16 @@ impl Table {
         self.lost.as_ref().map(|lost| &*lost.why).or(self.stale.as_deref())
     }
 
-    /// Keeps an earlier reason.
-    pub(super) fn make_stale(&mut self, reason: impl Into<String>) {
-        self.stale.get_or_insert_with(|| reason.into());
+    /// Whether this much of it is in doubt.
+    pub fn doubts(&self, part: Doubt) -> bool {
+        self.stale.is_some() && self.doubt >= part
+    }
+
+    /// Keeps an earlier reason, unless the doubt grows.
+    pub fn make_stale(&mut self, doubt: Doubt, reason: impl Into<String>) {
+        if !self.doubts(doubt) {
+            (self.stale, self.doubt) = (Some(reason.into()), doubt);
+        }
     }
 
     /// The position of a column. Column names ignore case.
@@ -179,6 +201,12 @@ pub struct Column {
     /// Known only from `SHOW CREATE TABLE`, and only if that states it.
     #[serde(default)]
     pub collation: Option<String>,
+    /// It ends the period of a system-versioned table.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_row_end: bool,
+    /// The server has added it for that period, and keeps it after the declared columns.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_implicit: bool,
 }
 
 /// What decides, besides the [`Kind`], whether a change of type keeps all values.
@@ -281,6 +309,8 @@ pub struct IndexDetails {
     pub partial: bool,
     /// The server may have given it another number, as in `a_2`.
     pub name_uncertain: bool,
+    /// `USING HASH`. For a unique index, MariaDB then adds a hidden column.
+    pub hashed: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -16,9 +16,10 @@ pub mod mode {
     pub const STRICT_ALL_TABLES: u64 = 1 << 22;
     pub const NO_ENGINE_SUBSTITUTION: u64 = 1 << 30;
     pub const PAD_CHAR_TO_FULL_LENGTH: u64 = 1 << 31;
-    /// These three are MariaDB's.
-    pub const ORACLE: u64 = 1 << 9;
+    /// MySQL 8 lacks it.
     pub const MAXDB: u64 = 1 << 12;
+    /// These two are MariaDB's.
+    pub const ORACLE: u64 = 1 << 9;
     pub const EMPTY_STRING_IS_NULL: u64 = 1 << 32;
 }
 

@@ -6,7 +6,7 @@ use super::edit::Edit;
 use super::parse::{self, Alteration, Cursor, Dropped, TableSyntax};
 use super::session::Session;
 use super::tables::{self, Creation};
-use super::{alter, databases, dml};
+use super::{Doubt, alter, databases, dml};
 
 /// First words of statements that change no table.
 #[rustfmt::skip]
@@ -56,7 +56,7 @@ fn make_named_tables_stale(
 ) {
     while sql.token().is_some() {
         if let Some(name) = sql.clone().table_name(session) {
-            edit.make_stale(&name, reason);
+            edit.make_stale(&name, Doubt::Columns, reason);
         }
         sql.advance();
         // The second part of `db.t` is not a table of the default database.
@@ -114,13 +114,15 @@ fn definition(
         }
         "DROP" => tables::drop(edit, session, sql, temporary, sequence),
         "RENAME" => tables::rename_statement(edit, session, sql),
-        _ if sequence => Some(()),
+        _ if sequence => tables::alter_sequence(edit, session, sql),
         _ => {
             let if_exists = sql.eat("IF EXISTS") || session.if_exists;
             let name = sql.table_name(session)?;
             let mut clauses = parse::alteration(sql, session);
             if ignore {
-                clauses.stale = Some("ALTER IGNORE TABLE may delete or change rows".to_owned());
+                clauses
+                    .doubts
+                    .insert(0, (Doubt::Rows, "ALTER IGNORE TABLE may delete or change rows"));
             }
             alter::follow(edit, session, &name, &clauses, if_exists);
             Some(())

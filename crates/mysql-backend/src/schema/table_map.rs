@@ -6,7 +6,7 @@ use plimsoll_mysql::binlog::ColumnType;
 use plimsoll_mysql::changes::defined::{Defined, DefinedColumn};
 use plimsoll_mysql::changes::{self, Detail};
 
-use super::{Column, Index, IndexKind, Kind, Table};
+use super::{Column, Doubt, Index, IndexKind, Kind, Table};
 use crate::snapshot::labels::may_hide_characters;
 
 const BIGINT: u8 = 8;
@@ -58,9 +58,9 @@ pub struct RowDefinition {
 }
 
 impl RowDefinition {
-    /// `None` if the definition is in doubt.
+    /// `None` if its columns are in doubt.
     pub fn of(table: &Table, mariadb: bool) -> Option<RowDefinition> {
-        if table.stale.is_some() {
+        if table.doubts(Doubt::Columns) {
             return None;
         }
         let positions = |index: &Index| -> Option<Vec<usize>> {
@@ -68,18 +68,25 @@ impl RowDefinition {
         };
         let of_kind = |kind| table.indexes.iter().filter(move |index| index.kind == kind);
         // Without a primary key, the server takes the first unique one that has no NULL and no prefix.
-        let unique = of_kind(IndexKind::Unique).filter(|index| !index.details.partial);
+        let has_hash = |index: &Index| mariadb && index.details.hashed && table.engine != "memory";
+        let is_whole = |index: &&Index| !index.details.partial && !has_hash(index);
+        let unique =
+            of_kind(IndexKind::Unique).filter(|_| !table.doubts(Doubt::Keys)).filter(is_whole);
         let mut unique = unique.filter_map(positions);
         let key = of_kind(IndexKind::Primary)
             .find_map(positions)
             .or_else(|| unique.find(|key| key.iter().all(|at| !table.columns[*at].nullable)));
-        let is_string =
-            |at: &usize| matches!(table.columns[*at].kind, Kind::Text { .. } | Kind::Binary { .. });
+        let may_be_long = |at: &usize| {
+            matches!(
+                table.columns[*at].kind,
+                Kind::Text { .. } | Kind::Binary { .. } | Kind::Geometry
+            )
+        };
+        let may_have_hash = |index: &&Index| {
+            has_hash(index) || positions(index).is_some_and(|key| key.iter().any(may_be_long))
+        };
         let internal_max = match mariadb {
-            true => of_kind(IndexKind::Unique)
-                .filter_map(positions)
-                .filter(|key| key.iter().any(is_string))
-                .count(),
+            true => of_kind(IndexKind::Unique).filter(may_have_hash).count(),
             false => KEY_PARTS_MAX * of_kind(IndexKind::Other).count(),
         };
         let columns = table.columns.iter().map(|column| defined(table, column)).collect();

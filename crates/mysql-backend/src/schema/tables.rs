@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::edit::Edit;
 use super::parse::{self, Cursor, TableSyntax};
 use super::session::Session;
-use super::{Table, TableName, create, engine, is_system_database};
+use super::{Doubt, Table, TableName, create, engine, is_system_database};
 
 /// The words between CREATE and the table's name.
 #[derive(Debug, Clone, Copy)]
@@ -37,7 +37,7 @@ pub fn create(
         edit.set_misjudged(format!("table {name} was thought to exist already"));
     }
     let table = if how.sequence {
-        create::sequence(name)
+        create::sequence(name, parse::sequence_type(sql, session))
     } else if how.selects {
         create::unknown(name, "CREATE TABLE … SELECT was logged without its rows")
     } else if sql.is("LIKE") || sql.at(b'(') && sql.ahead().is("LIKE") {
@@ -54,13 +54,18 @@ pub fn create(
     Some(())
 }
 
-fn like(edit: &mut Edit<'_>, name: TableName, model: &TableName) -> Table {
+/// It has the doubts of its model.
+pub fn like(edit: &mut Edit<'_>, name: TableName, model: &TableName) -> Table {
     let resolves = edit.resolves(model, false);
-    match edit.table(model).filter(|model| resolves && model.stale.is_none()) {
+    match edit.table(model).filter(|model| resolves && !model.doubts(Doubt::Columns)) {
         Some(model) => Table {
             name,
             foreign_keys: Vec::new(),
             has_triggers: false,
+            stale: model
+                .stale
+                .as_ref()
+                .map(|_| format!("it is created like {}, which is stale", model.name)),
             lost: None,
             ..model.clone()
         },
@@ -69,6 +74,17 @@ fn like(edit: &mut Edit<'_>, name: TableName, model: &TableName) -> Table {
             format!("it is created like {model}, whose definition is not known"),
         ),
     }
+}
+
+pub fn alter_sequence(edit: &mut Edit<'_>, session: &Session, sql: &mut Cursor<'_>) -> Option<()> {
+    sql.eat("IF EXISTS");
+    let name = sql.table_name(session)?;
+    if let Some(kind) = parse::sequence_type(sql, session)
+        && edit.resolves(&name, true)
+    {
+        edit.table_mut(&name)?.columns = create::sequence(name.clone(), Some(kind)).columns;
+    }
+    Some(())
 }
 
 pub fn drop(
@@ -170,7 +186,7 @@ pub fn truncate(edit: &mut Edit<'_>, session: &Session, sql: &mut Cursor<'_>) ->
         edit.empty(&name)?;
         if edit.table(&name)?.engine == engine::MERGE {
             let reason = format!("it may be part of the MERGE table {name}, which was truncated");
-            edit.make_stale_where(|table| table.engine == "myisam", &reason);
+            edit.make_stale_where(|table| table.engine == "myisam", Doubt::Rows, &reason);
         }
     }
     Some(())
@@ -184,7 +200,7 @@ pub fn repair(edit: &mut Edit<'_>, session: &Session, sql: &mut Cursor<'_>) -> O
     for name in sql.list(|sql| sql.table_name(session))? {
         // InnoDB does not repair tables.
         if edit.table(&name).is_some_and(|table| table.engine != engine::INNODB) {
-            edit.make_stale(&name, "REPAIR TABLE may remove rows");
+            edit.make_stale(&name, Doubt::Rows, "REPAIR TABLE may remove rows");
         }
     }
     Some(())

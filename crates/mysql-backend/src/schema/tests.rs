@@ -3,7 +3,9 @@
 use plimsoll_mysql::binlog::{QueryCharset, StatusVars};
 use plimsoll_mysql::changes::Value;
 
-use crate::schema::{Origin, Outcome, Schema, Statement, Table, follow, read_definition};
+use crate::schema::{
+    Doubt, Origin, Outcome, RowDefinition, Schema, Statement, Table, follow, read_definition,
+};
 
 fn statement(text: &str) -> Statement<'_> {
     let session = StatusVars {
@@ -65,6 +67,34 @@ fn what_is_not_understood_is_copied_again() {
         );
         assert!(!format!("{outcome:?}").contains("secret"));
     }
+}
+
+#[test]
+fn only_a_doubt_about_columns_leaves_rows_unreadable() {
+    for (text, doubt) in [
+        ("DELETE FROM t", Doubt::Rows),
+        ("ALTER TABLE t DISCARD TABLESPACE", Doubt::Rows),
+        ("ALTER TABLE t ADD b YEAR(2)", Doubt::Rows),
+        ("ALTER TABLE t ADD b INT SPARKLING", Doubt::Keys),
+        ("ALTER TABLE t SPARKLING, ADD b INT", Doubt::Keys),
+        ("ALTER TABLE t DROP INDEX other", Doubt::Keys),
+        ("ALTER TABLE t DROP PERIOD FOR p", Doubt::Keys),
+        ("CREATE OR REPLACE TABLE t (a INT) SPARKLING", Doubt::Keys),
+        ("ALTER TABLE t SPARKLING CHARSET latin1", Doubt::Columns),
+        ("ALTER TABLE t ADD b HYPERINT", Doubt::Columns),
+        ("ALTER TABLE t DROP other", Doubt::Columns),
+    ] {
+        let mut schema = schema();
+        run(&mut schema, text);
+        run(&mut schema, "CREATE TABLE v LIKE t");
+        for name in ["t", "v"] {
+            let table = &schema.tables[&schema.context.table_name("d", name)];
+            assert_eq!((table.stale.is_some(), table.doubt), (true, doubt), "{text}");
+            assert_eq!(RowDefinition::of(table, false).is_none(), doubt == Doubt::Columns);
+        }
+    }
+    let released: Table = serde_json::from_str(r#"{"stale":"any reason"}"#).unwrap();
+    assert!(released.doubts(Doubt::Columns));
 }
 
 #[test]

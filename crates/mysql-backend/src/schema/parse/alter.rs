@@ -4,10 +4,10 @@ use super::column::{ColumnSpec, column, column_name};
 use super::key::{self, Key};
 use super::literal;
 use super::{Cursor, Options, TableSyntax, charset_option, partition};
-use crate::schema::TableName;
 use crate::schema::defaults::DefaultSpec;
 use crate::schema::partitions::Maintenance;
 use crate::schema::session::Session;
+use crate::schema::{Doubt, TableName};
 
 /// The server does not run the clauses in order: each refers to the table as it was before the statement.
 #[derive(Debug, Clone, Default)]
@@ -28,8 +28,10 @@ pub struct Alteration {
     /// Another table that gives or takes rows.
     pub exchange: Option<(Exchange, TableName)>,
     pub partitions: Option<Maintenance>,
-    /// Why the rows cannot be followed.
-    pub stale: Option<String>,
+    /// `DROP SYSTEM VERSIONING`.
+    pub drops_versioning: bool,
+    /// What cannot be followed, and why.
+    pub doubts: Vec<(Doubt, &'static str)>,
     /// A clause that is not understood may rename something.
     pub may_rename: bool,
     /// How many clauses and options there are.
@@ -81,12 +83,31 @@ pub fn alteration(sql: &mut Cursor<'_>, session: &Session) -> Alteration {
         if sql.attempt(|sql| all.clause(sql, session)).is_some() {
             continue;
         }
-        all.stale.get_or_insert_with(|| "a clause of ALTER TABLE is not understood".to_owned());
+        let doubt = if may_change_columns(sql.clone()) { Doubt::Columns } else { Doubt::Keys };
+        all.doubts.push((doubt, "a clause of ALTER TABLE is not understood"));
         all.may_rename |= sql.is_any(&["RENAME", "CHANGE", "EXCHANGE", "CONVERT"]);
         sql.skip();
         sql.skip_item();
     }
     all
+}
+
+/// Of a clause that is not understood. Table options can follow it without a comma.
+fn may_change_columns(mut sql: Cursor<'_>) -> bool {
+    let object = sql.ahead();
+    if sql.is("ADD|DROP") {
+        return !key::starts_key(&object) && !object.is("PARTITION");
+    }
+    if sql.is("MODIFY|CHANGE|RENAME|CONVERT") {
+        return true;
+    }
+    while !sql.at_item_end() {
+        if sql.is("CHARACTER|CHAR|CHARSET|COLLATE|VERSIONING|SEQUENCE") {
+            return true;
+        }
+        sql.skip();
+    }
+    false
 }
 
 /// Reads what follows `CREATE [OR REPLACE]`.
@@ -183,7 +204,8 @@ impl Alteration {
             return Some(());
         }
         if sql.eat("SYSTEM VERSIONING") {
-            self.stale = Some("system versioning is dropped".to_owned());
+            self.drops_versioning = true;
+            self.doubts.push((Doubt::Rows, "system versioning is dropped"));
             return Some(());
         }
         let what = match () {
@@ -247,7 +269,7 @@ impl Alteration {
             "UPGRADE PARTITIONING",
         ];
         if sql.eat_any(&["DISCARD TABLESPACE", "IMPORT TABLESPACE"]) {
-            self.stale = Some("its tablespace is replaced".to_owned());
+            self.doubts.push((Doubt::Rows, "its tablespace is replaced"));
         } else if !sql.eat_any(NO_EFFECT) {
             self.partitions = Some(self.maintenance(sql, session)?);
         }

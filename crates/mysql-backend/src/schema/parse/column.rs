@@ -9,7 +9,7 @@ use super::key::{self, IndexSpec, Key};
 use super::literal;
 use crate::schema::defaults::{self, DefaultSpec, Literal};
 use crate::schema::session::{Session, mode};
-use crate::schema::{Column, Formula, Generated, IndexKind, Kind, charset};
+use crate::schema::{Column, Doubt, Formula, Generated, IndexKind, Kind, Table, charset};
 
 /// Functions that give another result each time. Only MariaDB's virtual columns can have them. These need no parentheses.
 #[rustfmt::skip]
@@ -42,7 +42,7 @@ pub struct ColumnSpec {
     /// `AS ROW END`.
     pub row_end: bool,
     /// What is not certain about it.
-    doubt: Option<&'static str>,
+    doubt: Option<(Doubt, &'static str)>,
 }
 
 impl ColumnSpec {
@@ -64,14 +64,16 @@ impl ColumnSpec {
             volatile: self.volatile,
             uses_time_zone: self.uses_time_zone,
             collation: None,
+            is_row_end: self.row_end,
+            is_implicit: false,
         };
         column.default = self.default.as_ref().and_then(|d| defaults::shown(session, &column, d));
         column
     }
 
-    /// Why the server may have made something else of it than [`ColumnSpec::resolve`].
-    pub fn doubt(&self, table_charset: &str) -> Option<String> {
-        let charset = self.data_type.charset.as_deref().unwrap_or(table_charset);
+    /// Makes `table` stale if the server may have made something else of it than [`ColumnSpec::resolve`].
+    pub fn note_doubts(&self, table: &mut Table) {
+        let charset = self.data_type.charset.as_deref().unwrap_or(&table.charset);
         let labels_differ = match &self.data_type.kind {
             Kind::Enum(labels) | Kind::Set(labels) => {
                 self.data_type.uncertain_labels
@@ -80,8 +82,18 @@ impl ColumnSpec {
             }
             _ => false,
         };
-        let labels = labels_differ.then_some("has labels that the server may have converted");
-        Some(format!("column {} {}", self.name, self.doubt.or(labels)?))
+        let is_text = matches!(self.data_type.kind, Kind::Text { .. });
+        let doubts = [
+            self.doubt,
+            labels_differ
+                .then_some((Doubt::Columns, "has labels that the server may have converted")),
+            (is_text && charset.is_empty())
+                .then_some((Doubt::Columns, "has an unknown character set")),
+            self.data_type.is_short_year.then_some((Doubt::Rows, "is a YEAR(2)")),
+        ];
+        for (doubt, why) in doubts.into_iter().flatten() {
+            table.make_stale(doubt, format!("column {} {why}", self.name));
+        }
     }
 
     fn add_index(&mut self, kind: IndexKind) {
@@ -132,7 +144,7 @@ pub fn column(sql: &mut Cursor<'_>, session: &Session) -> Option<ColumnSpec> {
         keys: Vec::new(),
         versioned: false,
         row_end: false,
-        doubt: other_types.then_some("is defined under sql_mode ORACLE or MAXDB"),
+        doubt: other_types.then_some((Doubt::Rows, "is defined under sql_mode ORACLE or MAXDB")),
     };
     if serial {
         spec.make_serial();
@@ -144,7 +156,7 @@ pub fn column(sql: &mut Cursor<'_>, session: &Session) -> Option<ColumnSpec> {
             || sql.attempt(|sql| generation(sql, session, &mut spec)).is_some()
             || sql.attempt(storage_attribute).is_some();
         if !known {
-            spec.doubt = Some("has an attribute that is not understood");
+            spec.doubt = Some((Doubt::Keys, "has an attribute that is not understood"));
             sql.skip();
         }
     }
@@ -157,7 +169,7 @@ fn value_attribute(sql: &mut Cursor<'_>, session: &Session, spec: &mut ColumnSpe
         spec.nullable = Some(false);
     } else if sql.eat("NULL") {
         if spec.auto_increment {
-            spec.doubt = Some("is AUTO_INCREMENT and NULL");
+            spec.doubt = Some((Doubt::Keys, "is AUTO_INCREMENT and NULL"));
         }
         spec.nullable = Some(true);
     } else if sql.eat("DEFAULT") {
@@ -207,7 +219,7 @@ fn key_attribute(sql: &mut Cursor<'_>, session: &Session, spec: &mut ColumnSpec)
     if session.mariadb || session.version >= 90_000 {
         spec.keys.push(Key::Foreign(foreign));
     } else if session.version == 0 {
-        spec.doubt = Some("has REFERENCES, which only some versions of MySQL honor");
+        spec.doubt = Some((Doubt::Keys, "has REFERENCES, which only some versions of MySQL honor"));
     }
     Some(())
 }

@@ -21,6 +21,8 @@ pub struct DataType {
     sized: bool,
     /// A label of ENUM or SET may be stored differently.
     pub uncertain_labels: bool,
+    /// `YEAR(2)`, which shows other values than it stores.
+    pub is_short_year: bool,
 }
 
 impl DataType {
@@ -52,13 +54,14 @@ pub fn fit_varchar(length: &mut u64, details: &mut TypeDetails, charset: &str) {
 }
 
 pub fn data_type(sql: &mut Cursor<'_>, session: &Session) -> Option<DataType> {
-    let name = type_name(sql)?;
+    let name = type_name(sql, session)?;
     let mut parsed = DataType {
         kind: Kind::Json,
         details: TypeDetails::default(),
         charset: None,
         sized: false,
         uncertain_labels: false,
+        is_short_year: false,
     };
     if name == "ENUM" || name == "SET" {
         let labels = sql.tuple(|sql| label(sql, session, &mut parsed.uncertain_labels))?;
@@ -70,6 +73,7 @@ pub fn data_type(sql: &mut Cursor<'_>, session: &Session) -> Option<DataType> {
         Some(kind) => kind,
         None => other_type(&name, &sizes, session)?,
     };
+    parsed.is_short_year = parsed.kind == Kind::Year && sizes == [2];
     parsed.details.digits = match (&parsed.kind, &sizes[..]) {
         (Kind::Float | Kind::Double, &[digits, scale]) => Some((digits, scale)),
         (Kind::Vector, _) => Some((sizes.first().copied().unwrap_or(2048), 0)),
@@ -91,8 +95,14 @@ pub fn data_type(sql: &mut Cursor<'_>, session: &Session) -> Option<DataType> {
     Some(parsed)
 }
 
-/// In capitals. Names of several words are replaced by a synonym.
-fn type_name(sql: &mut Cursor<'_>) -> Option<String> {
+/// The type after `AS` among the options of a sequence.
+pub fn sequence_type(sql: &mut Cursor<'_>, session: &Session) -> Option<Kind> {
+    sql.skip_past("AS").then_some(())?;
+    Some(data_type(sql, session)?.kind)
+}
+
+/// In capitals. Names of several words, and those that `sql_mode` redefines, are replaced by a synonym.
+fn type_name(sql: &mut Cursor<'_>, session: &Session) -> Option<String> {
     const PHRASES: [(&str, &[&str]); 7] = [
         ("NVARCHAR", &["NATIONAL VARCHAR", "NCHAR VARCHAR", "NCHAR VARYING"]),
         ("NVARCHAR", &["NATIONAL CHAR VARYING", "NATIONAL CHARACTER VARYING"]),
@@ -102,13 +112,29 @@ fn type_name(sql: &mut Cursor<'_>) -> Option<String> {
         ("MEDIUMBLOB", &["LONG VARBINARY"]),
         ("MEDIUMTEXT", &["LONG VARCHAR", "LONG CHAR VARYING", "LONG CHARACTER VARYING", "LONG"]),
     ];
-    if sql.eat("mariadb_schema") {
-        sql.expect_symbol(b'.')?;
+    let is_oracle = session.mariadb && session.has(mode::ORACLE);
+    let schemas = ["mariadb_schema", "oracle_schema", "maxdb_schema"];
+    let schema = match schemas.into_iter().find(|schema| sql.eat(schema)) {
+        Some(schema) => sql.expect_symbol(b'.').map(|()| schema)?,
+        None if is_oracle => "oracle_schema",
+        None if session.has(mode::MAXDB) => "maxdb_schema",
+        None => "",
+    };
+    if let Some((name, _)) = PHRASES.iter().find(|(_, phrases)| sql.eat_any(phrases)) {
+        return Some((*name).to_owned());
     }
-    match PHRASES.iter().find(|(_, phrases)| sql.eat_any(phrases)) {
-        Some((name, _)) => Some((*name).to_owned()),
-        None => Some(sql.name()?.to_ascii_uppercase()),
-    }
+    let name = sql.name()?.to_ascii_uppercase();
+    let synonym = match (name.as_str(), schema) {
+        ("DATE", "oracle_schema") | ("TIMESTAMP", "maxdb_schema") => "DATETIME",
+        ("BLOB", _) if is_oracle && !sql.at(b'(') => "LONGBLOB",
+        ("NUMBER", _) if sql.at(b'(') => "DECIMAL",
+        ("NUMBER", _) => "DOUBLE",
+        ("VARCHAR2", _) => "VARCHAR",
+        ("RAW", _) => "VARBINARY",
+        ("CLOB", _) => "LONGTEXT",
+        (other, _) => other,
+    };
+    Some(synonym.to_owned())
 }
 
 fn label(sql: &mut Cursor<'_>, session: &Session, uncertain: &mut bool) -> Option<String> {
@@ -176,8 +202,7 @@ fn other_type(name: &str, sizes: &[u64], session: &Session) -> Option<Kind> {
         "REAL" if session.has(mode::REAL_AS_FLOAT) => Kind::Float,
         "DOUBLE" | "FLOAT8" | "REAL" => Kind::Double,
         "BIT" => Kind::Bit(size(0).unwrap_or(1).clamp(1, 64)),
-        // YEAR(2) shows other values than it stores.
-        "YEAR" | "SQL_TSI_YEAR" if session.from_show_create || sizes != [2] => Kind::Year,
+        "YEAR" | "SQL_TSI_YEAR" => Kind::Year,
         "DATE" => Kind::Date,
         "TIME" => Kind::Time(fraction?),
         "DATETIME" => Kind::Datetime(fraction?),

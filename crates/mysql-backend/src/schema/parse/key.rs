@@ -3,6 +3,8 @@
 use super::Cursor;
 use crate::schema::{Action, IndexKind};
 
+const HASHED: &str = "USING|TYPE HASH";
+
 #[derive(Debug, Clone)]
 pub enum Key {
     Index(IndexSpec),
@@ -20,6 +22,8 @@ pub struct IndexSpec {
     /// Declared as PRIMARY KEY, even if it is of kind `Other`.
     pub primary: bool,
     pub partial: bool,
+    /// `USING HASH`.
+    pub hashed: bool,
     /// One of its parts is an expression.
     pub functional: bool,
     pub if_not_exists: bool,
@@ -27,8 +31,8 @@ pub struct IndexSpec {
 
 impl IndexSpec {
     pub fn on(kind: IndexKind, columns: Vec<String>) -> IndexSpec {
-        let (primary, partial, functional, if_not_exists) = (false, false, false, false);
-        IndexSpec { name: None, kind, columns, primary, partial, functional, if_not_exists }
+        let [primary, partial, hashed, functional, if_not_exists] = [false; 5];
+        IndexSpec { name: None, kind, columns, primary, partial, hashed, functional, if_not_exists }
     }
 }
 
@@ -64,7 +68,7 @@ pub fn starts_key(sql: &Cursor<'_>) -> bool {
     // A column may be called `vector`.
     let vector =
         sql.is_any(&["VECTOR KEY", "VECTOR INDEX"]) || sql.is("VECTOR") && sql.ahead().at(b'(');
-    sql.is_any(&RESERVED) || sql.is("PERIOD FOR") || vector
+    sql.is_any(&RESERVED) || sql.is("PERIOD FOR|IF") || vector
 }
 
 /// `[CONSTRAINT [name]]`
@@ -109,11 +113,12 @@ pub fn index_head(sql: &mut Cursor<'_>) -> IndexSpec {
     sql.eat_any(&["KEY", "INDEX"]);
     let if_not_exists = sql.eat("IF NOT EXISTS");
     let name = if sql.is("USING") { None } else { sql.name() };
+    let hashed = sql.is(HASHED);
     if sql.eat_any(&["USING", "TYPE"]) {
         sql.advance();
     }
     let primary = kind == IndexKind::Primary;
-    IndexSpec { name, primary, if_not_exists, ..IndexSpec::on(kind, Vec::new()) }
+    IndexSpec { name, primary, hashed, if_not_exists, ..IndexSpec::on(kind, Vec::new()) }
 }
 
 /// The columns of an index, and its options.
@@ -134,7 +139,10 @@ pub fn index_parts(sql: &mut Cursor<'_>, index: &mut IndexSpec) -> Option<()> {
         sql.skip_item();
         Some(())
     })?;
-    sql.skip_item();
+    while !sql.at_item_end() {
+        index.hashed |= sql.is(HASHED);
+        sql.skip();
+    }
     Some(())
 }
 

@@ -13,7 +13,7 @@ mod table;
 
 pub use alter::{Alteration, ColumnChange, Dropped, Exchange, Position, alteration, create_index};
 pub use cursor::TableSyntax;
-pub use data_type::fit_varchar;
+pub use data_type::{fit_varchar, sequence_type};
 pub use key::{ForeignKeySpec, IndexSpec, Key};
 pub use options::{Options, charset_option};
 pub use plimsoll_mysql::sql::Cursor;
