@@ -357,7 +357,13 @@ fn difference(ours: &Table, theirs: &Table) -> Option<String> {
         let mut table = Table { plain_indexes_uncertain: false, lost: None, ..table.clone() };
         table.foreign_keys.iter_mut().for_each(|key| key.unchecked = false);
         table.partitions.iter_mut().for_each(|partitions| partitions.is_unvalidated = false);
-        table.columns.iter_mut().for_each(|column| column.collation = None);
+        // A collation may be unknown on either side.
+        table.collation.take_if(|_| ours.collation.is_none() || theirs.collation.is_none());
+        for (column, (a, b)) in
+            table.columns.iter_mut().zip(ours.columns.iter().zip(&theirs.columns))
+        {
+            column.collation.take_if(|_| a.collation.is_none() || b.collation.is_none());
+        }
         if ours.partitions.as_ref().is_some_and(|own| own.key.is_none() || own.is_imprecise()) {
             table.partitions = table.partitions.map(|_| Partitioning::default());
         }

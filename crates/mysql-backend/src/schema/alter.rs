@@ -1,6 +1,7 @@
 //! ALTER TABLE, CREATE INDEX and DROP INDEX.
 
 use super::charset::same;
+use super::collation::{self, Collated};
 use super::create::{self, COLUMNS_MAX};
 use super::edit::Edit;
 use super::keys;
@@ -127,10 +128,17 @@ fn apply(
     if old.without_rows.as_deref() == Some("SEQUENCE") {
         return Ok(Vec::new());
     }
-    let converted = set_options(schema, session, table, clauses);
+    set_engine(session, table, clauses);
+    let (converted, default) = charsets(schema, session, table, clauses);
+    if let Some(to) = converted.as_ref().or(default.as_ref()) {
+        create::set_charset(table, to.clone());
+    }
     let sources = alter_columns::rearrange(session, old, table, clauses)?;
     if let Some(to) = &converted {
         alter_columns::convert(table, &sources, to);
+    }
+    if let Some(to) = default {
+        create::set_charset(table, to);
     }
     alter_keys::drop_and_rename(session, table, clauses);
     alter_keys::follow_columns(old, table, &sources);
@@ -161,13 +169,7 @@ fn apply(
     }))
 }
 
-/// Returns the character set that the columns are converted to.
-fn set_options(
-    schema: &Schema,
-    session: &Session,
-    table: &mut Table,
-    clauses: &Alteration,
-) -> Option<String> {
+fn set_engine(session: &Session, table: &mut Table, clauses: &Alteration) {
     if let Some(engine) = clauses.options.engine.as_ref().filter(|&new| *new != table.engine) {
         if ![engine, &table.engine].iter().all(|one| engine::is_built_in(one, session.mariadb)) {
             table.make_stale(
@@ -181,17 +183,29 @@ fn set_options(
         table.engine.clone_from(engine);
         table.without_rows = engine::without_rows(engine);
     }
-    let converted =
-        clauses.convert_to.as_deref().map(|to| create::charset(schema, table, Some(to)));
-    let default =
-        clauses.options.charset.as_deref().map(|to| create::charset(schema, table, Some(to)));
-    if converted.is_some() && default.is_some() && converted != default {
-        table.make_stale(Doubt::Columns, "the statement names two character sets");
+}
+
+/// What the columns are converted to, and the table's new default, if the statement names them.
+fn charsets(
+    schema: &Schema,
+    session: &Session,
+    table: &mut Table,
+    clauses: &Alteration,
+) -> (Option<Collated>, Option<Collated>) {
+    let (convert_to, options) = (&clauses.convert_to, &clauses.options.charset);
+    let converted = (!convert_to.is_empty())
+        .then(|| collation::of_conversion(&schema.context, session, convert_to, table));
+    let default = (!options.is_empty()).then(|| {
+        let current = converted.clone().unwrap_or_else(|| Collated::of_table(table));
+        let database = Collated::of_database(&schema.context, &table.name.database);
+        collation::of_options(session, options, &current, &database)
+    });
+    if converted.as_ref().zip(default.as_ref()).is_some_and(|(a, b)| a.charset != b.charset) {
+        // MariaDB converts to the one and keeps the other. MySQL 8 refuses, and in 5.7 the order matters.
+        let doubt = if session.mariadb { Doubt::Rows } else { Doubt::Columns };
+        table.make_stale(doubt, "the statement names two character sets");
     }
-    if let Some(charset) = converted.clone().or(default) {
-        table.charset = charset;
-    }
-    converted
+    (converted, default)
 }
 
 /// Foreign keys follow the columns that they refer to, even those of a stale table.

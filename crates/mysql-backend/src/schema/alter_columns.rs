@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::charset::same;
+use super::collation::Collated;
 use super::defaults::{self, DefaultSpec};
 use super::parse::{Alteration, ColumnChange, Dropped, Position, fit_varchar};
 use super::session::Session;
@@ -84,7 +85,7 @@ fn define(
         let source =
             Source { old: position, clause: Some(at), default: change.spec.default.clone() };
         change.spec.note_doubts(table);
-        let entry = (change.spec.resolve(session, &table.charset), source);
+        let entry = (change.spec.resolve(session, table), source);
         if position.is_some() {
             let slot = all.iter_mut().find(|(_, one)| one.old == position && one.clause.is_none());
             *slot.ok_or_else(|| format!("column {name} is changed twice"))? = entry;
@@ -169,9 +170,12 @@ fn place(
 }
 
 /// `CONVERT TO CHARACTER SET`. A TEXT type grows to hold as many characters as before.
-pub fn convert(table: &mut Table, sources: &[Source], to: &str) {
-    let mut doubt = None;
+pub fn convert(table: &mut Table, sources: &[Source], collated: &Collated) {
+    let (to, mut doubt) = (collated.charset.as_str(), None);
     for (column, source) in table.columns.iter_mut().zip(sources) {
+        if matches!(column.kind, Kind::Text { .. }) {
+            column.collation = collated.collation.clone().filter(|_| source.clause.is_none());
+        }
         let certain = match &mut column.kind {
             Kind::Text { charset, .. } if charset == to => true,
             Kind::Text { length, charset, .. } => {
@@ -190,7 +194,7 @@ pub fn convert(table: &mut Table, sources: &[Source], to: &str) {
             }
             _ => true,
         };
-        if !certain || to == "binary" {
+        if !certain || to == "binary" || to.is_empty() {
             doubt = Some(format!("CONVERT TO CHARACTER SET may change column {}", column.name));
         }
     }

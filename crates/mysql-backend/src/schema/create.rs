@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::collation::{self, Collated};
 use super::parse::TableBody;
 use super::session::{Session, mode};
 use super::{
@@ -57,14 +58,12 @@ pub fn unknown(name: TableName, reason: impl Into<String>) -> Table {
     Table { name, stale: Some(reason.into()), ..Table::default() }
 }
 
-/// The character set that an option names, where `default` or none is that of the table's database.
-pub fn charset(schema: &Schema, table: &mut Table, named: Option<&str>) -> String {
-    let named = named.filter(|&name| name != "default").map(str::to_owned);
-    let charset = named.or_else(|| schema.context.databases.get(&table.name.database).cloned());
-    charset.filter(|charset| !charset.is_empty()).unwrap_or_else(|| {
+/// Sets the default of new columns.
+pub fn set_charset(table: &mut Table, to: Collated) {
+    if to.charset.is_empty() {
         table.make_stale(Doubt::Rows, "the character set of its database is not known");
-        String::new()
-    })
+    }
+    (table.charset, table.collation) = (to.charset, to.collation);
 }
 
 pub fn table(schema: &Schema, session: &Session, name: TableName, body: TableBody) -> Table {
@@ -84,7 +83,9 @@ pub fn table(schema: &Schema, session: &Session, name: TableName, body: TableBod
         partitions: body.partitions.clone(),
         ..Table::default()
     };
-    table.charset = charset(schema, &mut table, body.options.charset.as_deref());
+    let database = Collated::of_database(&schema.context, &table.name.database);
+    let own = collation::of_options(session, &body.options.charset, &database, &database);
+    set_charset(&mut table, own);
     // The binlog does not show a session's own default, and InnoDB would cascade.
     if body.options.engine.is_none() && table.engine != engine::INNODB {
         table.make_stale(Doubt::Keys, "its engine is not stated, and may be InnoDB");
@@ -101,12 +102,7 @@ pub fn table(schema: &Schema, session: &Session, name: TableName, body: TableBod
         );
     }
     for spec in &body.columns {
-        let mut column = spec.resolve(session, &table.charset);
-        if session.from_show_create && matches!(column.kind, Kind::Text { .. }) {
-            let inherited =
-                body.options.collation.clone().filter(|_| spec.data_type.charset.is_none());
-            column.collation = spec.collation.clone().or(inherited);
-        }
+        let column = spec.resolve(session, &table);
         table.columns.push(column);
         spec.note_doubts(&mut table);
     }

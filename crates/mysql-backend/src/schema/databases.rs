@@ -1,7 +1,8 @@
 //! CREATE, ALTER and DROP DATABASE. `None` means that the statement is not understood.
 
+use super::collation::{self, Clause, Collated};
 use super::edit::Edit;
-use super::parse::{Cursor, charset_option};
+use super::parse::{Cursor, charset_clause};
 use super::session::Session;
 use super::{Doubt, is_system_database};
 
@@ -17,14 +18,16 @@ pub fn create(
         remove(edit, session, &name);
     }
     if !(if_not_exists && edit.schema.context.databases.contains_key(&name)) {
-        let charset = charset(session, sql).unwrap_or_else(|| session.server_charset.to_owned());
-        set_charset(edit, name, charset);
+        let server = &session.server_collation;
+        set_default(edit, name, collation::of_options(session, &clauses(sql), server, server));
     }
     Some(())
 }
 
 pub fn alter(edit: &mut Edit<'_>, session: &Session, sql: &mut Cursor<'_>) -> Option<()> {
+    let is_known = |name: String| edit.schema.context.databases.contains_key(&session.fold(&name));
     let unnamed = sql.is_any(&["DEFAULT", "CHARACTER", "CHAR", "COLLATE", "READ"])
+        || sql.is("CHARSET DEFAULT") && !sql.clone().name().is_some_and(is_known)
         || sql.is_any(&["CHARSET", "COMMENT", "ENCRYPTION"])
             && !sql.ahead().is_any(&["DEFAULT", "CHARACTER", "CHAR", "CHARSET", "COLLATE"]);
     let name = session.fold(&if unnamed { session.database.clone() } else { sql.name()? });
@@ -32,8 +35,10 @@ pub fn alter(edit: &mut Edit<'_>, session: &Session, sql: &mut Cursor<'_>) -> Op
     if sql.is("UPGRADE") {
         return None;
     }
-    if let Some(charset) = charset(session, sql) {
-        set_charset(edit, name, charset);
+    let (clauses, current) = (clauses(sql), Collated::of_database(&edit.schema.context, &name));
+    if !clauses.is_empty() {
+        let new = collation::of_options(session, &clauses, &current, &session.server_collation);
+        set_default(edit, name, new);
     }
     Some(())
 }
@@ -54,22 +59,27 @@ fn remove(edit: &mut Edit<'_>, session: &Session, database: &str) {
         edit.remove(&name);
     }
     edit.schema.context.databases.remove(database);
+    edit.schema.context.collations.remove(database);
     edit.schema.context.views.retain(|view| view.database != database);
 }
 
-fn set_charset(edit: &mut Edit<'_>, database: String, charset: String) {
+fn set_default(edit: &mut Edit<'_>, database: String, Collated { charset, collation }: Collated) {
     if !is_system_database(&database) {
-        edit.schema.context.databases.insert(database, charset);
+        let context = &mut edit.schema.context;
+        context.collations.remove(&database);
+        context.collations.extend(collation.map(|collation| (database.clone(), collation)));
+        context.databases.insert(database, charset);
     }
 }
 
-/// The character set that the options name.
-fn charset(session: &Session, sql: &mut Cursor<'_>) -> Option<String> {
-    let mut charset = None;
+/// Those among the options.
+fn clauses(sql: &mut Cursor<'_>) -> Vec<Clause> {
+    let mut clauses = Vec::new();
     while !sql.at_end() {
-        if sql.attempt(|sql| charset_option(sql, &mut charset)).is_none() {
-            sql.advance();
+        match sql.attempt(charset_clause) {
+            Some(clause) => clauses.push(clause),
+            None => _ = sql.advance(),
         }
     }
-    charset.map(|name| if name == "default" { session.server_charset.to_owned() } else { name })
+    clauses
 }

@@ -4,7 +4,7 @@ use plimsoll_mysql::changes::selected::Declared;
 use serde::{Deserialize, Serialize};
 use wal::{Body, Lsn, Timestamp};
 
-use super::{Context, Table, read_definition};
+use super::{Context, Table, charset, collation, read_definition};
 use crate::snapshot::{Blob, Storage};
 
 /// An open snapshot, without its rows.
@@ -60,7 +60,6 @@ pub struct ExportedTable {
 
 /// What the server's statements depend on.
 pub fn context_of(export: &Export) -> Context {
-    let charset = |collation: &str| collation.split('_').next().unwrap_or(collation).to_owned();
     let mut context = Context {
         mariadb: export.mariadb,
         lower_case_names: export.lower_case_names,
@@ -72,11 +71,11 @@ pub fn context_of(export: &Export) -> Context {
     context.views =
         export.views.iter().map(|(database, name)| context.table_name(database, name)).collect();
     context.programs_set_savepoints = export.programs_set_savepoints;
-    context.databases = export
-        .databases
-        .iter()
-        .map(|(name, collation)| (context.table_name(name, "").database, charset(collation)))
-        .collect();
+    for (name, named) in &export.databases {
+        let name = context.table_name(name, "").database;
+        context.collations.insert(name.clone(), collation::canonical(named));
+        context.databases.insert(name, charset::of_collation(named).unwrap_or_default());
+    }
     context.lacks_row_metadata = export.lacks_row_metadata;
     context
 }

@@ -35,6 +35,8 @@ pub struct Context {
     pub lower_case_names: bool,
     /// Each database's default character set.
     pub databases: BTreeMap<String, String>,
+    /// Their default collations, where they are known.
+    pub collations: BTreeMap<String, String>,
     /// The names of stored functions, in lower case and without their database.
     pub functions: BTreeSet<String>,
     /// Some trigger or stored routine contains the word SAVEPOINT.
@@ -84,8 +86,10 @@ pub struct Table {
     pub indexes: Vec<Index>,
     /// Those that the engine enforces.
     pub foreign_keys: Vec<ForeignKey>,
-    /// The default character set of new columns.
+    /// The default character set of new columns. Empty if unknown.
     pub charset: String,
+    /// Their default collation, if it is known.
+    pub collation: Option<String>,
     /// System-versioned: the rows include the history, and each unique index ends with the period's end.
     pub versioned: bool,
     /// It may have triggers.
@@ -198,7 +202,7 @@ pub struct Column {
     /// Its expression has a function or variable that uses the session's time zone.
     #[serde(default)]
     pub uses_time_zone: bool,
-    /// Known only from `SHOW CREATE TABLE`, and only if that states it.
+    /// Of a [`Kind::Text`], if it is known.
     #[serde(default)]
     pub collation: Option<String>,
     /// It ends the period of a system-versioned table.

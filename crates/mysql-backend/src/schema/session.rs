@@ -5,6 +5,7 @@ use plimsoll_mysql::changes::charset_of_collation;
 use plimsoll_mysql::lexer::Lexer;
 use plimsoll_mysql::server::Flavor;
 
+use super::collation::Collated;
 use super::{Context, Statement, TableName};
 
 /// Bits of `sql_mode`.
@@ -50,7 +51,11 @@ pub struct Session {
     pub sql_mode: u64,
     pub client_charset: &'static str,
     pub connection_charset: &'static str,
-    pub server_charset: &'static str,
+    pub server_collation: Collated,
+    /// `collation_database`, which is logged only if the session has set it.
+    pub database_collation: Option<Collated>,
+    /// For the character sets whose default collation the session has logged.
+    pub default_collations: Vec<Collated>,
     /// `explicit_defaults_for_timestamp` is off.
     pub legacy_timestamps: bool,
     /// MariaDB's `sql_if_exists`.
@@ -67,13 +72,20 @@ impl Session {
         let vars = &statement.session;
         let charset = |id: Option<u16>| id.and_then(|id| charset_of_collation(id.into()));
         let flags = vars.flags2.filter(|_| context.mariadb);
+        let mapped = vars.character_set_collations.iter().map(|&(_, collation)| collation);
+        let defaults = mapped.chain(vars.default_collation_for_utf8mb4);
         Session {
             from_show_create: false,
             database: statement.database.to_owned(),
             sql_mode: vars.sql_mode.unwrap_or(0),
             client_charset: charset(vars.charset.map(|set| set.client)).unwrap_or(""),
             connection_charset: charset(vars.charset.map(|set| set.connection)).unwrap_or(""),
-            server_charset: charset(vars.charset.map(|set| set.server)).unwrap_or(""),
+            server_collation: vars
+                .charset
+                .map(|set| Collated::numbered(set.server))
+                .unwrap_or_default(),
+            database_collation: vars.collation_database.map(Collated::numbered),
+            default_collations: defaults.map(Collated::numbered).collect(),
             legacy_timestamps: vars.explicit_defaults_for_timestamp == Some(false)
                 || flags.is_some_and(|flags| flags & EXPLICIT_DEFAULTS_FOR_TIMESTAMP == 0),
             if_exists: flags.is_some_and(|flags| flags & IF_EXISTS != 0),

@@ -97,6 +97,32 @@ fn only_a_doubt_about_columns_leaves_rows_unreadable() {
     assert!(released.doubts(Doubt::Columns));
 }
 
+/// `tests/servers/external/labels.rs` has the plain forms on real servers.
+#[test]
+fn default_has_the_meaning_of_the_version() {
+    let (old, new, mariadb) = ((false, 50_720), (false, 80_400), (true, 101_114));
+    for (server, clauses, charset) in [
+        (old, "COLLATE = DEFAULT", "greek"),
+        (old, "CHARSET latin2 COLLATE DEFAULT", "greek"),
+        (old, "CONVERT TO CHARSET latin2 COLLATE DEFAULT", "latin2"),
+        (old, "CONVERT TO CHARSET DEFAULT", ""),
+        (new, "CONVERT TO CHARSET DEFAULT", "utf8mb4"),
+        (mariadb, "COLLATE = DEFAULT", "latin1"),
+        (mariadb, "CHARSET DEFAULT", "greek"),
+        (mariadb, "CHARSET latin2 COLLATE DEFAULT", "latin2"),
+        (mariadb, "CONVERT TO CHARSET DEFAULT", "greek"),
+    ] {
+        let mut schema = schema();
+        (schema.context.mariadb, schema.context.version) = server;
+        run(&mut schema, "CREATE DATABASE e COLLATE greek_bin");
+        run(&mut schema, "CREATE TABLE e.t (a CHAR(1)) CHARSET latin1");
+        run(&mut schema, &format!("ALTER TABLE e.t {clauses}"));
+        let table = &schema.tables[&schema.context.table_name("e", "t")];
+        assert_eq!(table.charset, charset, "{clauses} on {server:?}");
+        assert_eq!(table.doubts(Doubt::Columns), charset.is_empty());
+    }
+}
+
 #[test]
 fn a_statement_that_failed_is_not_carried_out() {
     let mut schema = schema();

@@ -3,7 +3,8 @@
 use super::column::{ColumnSpec, column, column_name};
 use super::key::{self, Key};
 use super::literal;
-use super::{Cursor, Options, TableSyntax, charset_option, partition};
+use super::{Cursor, Options, TableSyntax, charset_clause, partition};
+use crate::schema::collation::Clause;
 use crate::schema::defaults::DefaultSpec;
 use crate::schema::partitions::Maintenance;
 use crate::schema::session::Session;
@@ -23,7 +24,7 @@ pub struct Alteration {
     pub keys: Vec<Key>,
     pub options: Options,
     /// `CONVERT TO CHARACTER SET`.
-    pub convert_to: Option<String>,
+    pub convert_to: Vec<Clause>,
     pub rename_to: Option<TableName>,
     /// Another table that gives or takes rows.
     pub exchange: Option<(Exchange, TableName)>,
@@ -145,9 +146,9 @@ impl Alteration {
         } else if sql.eat("RENAME") {
             self.rename(sql, session)
         } else if sql.eat("CONVERT TO") {
-            charset_option(sql, &mut self.convert_to)?;
+            self.convert_to = vec![charset_clause(sql)?];
             if sql.is("COLLATE") {
-                charset_option(sql, &mut self.convert_to)?;
+                self.convert_to.push(charset_clause(sql)?);
             }
             Some(())
         } else if sql.eat("ORDER BY") {

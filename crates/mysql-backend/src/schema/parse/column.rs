@@ -7,6 +7,7 @@ use super::data_type::{DataType, data_type};
 use super::formula::formula;
 use super::key::{self, IndexSpec, Key};
 use super::literal;
+use crate::schema::collation::Collated;
 use crate::schema::defaults::{self, DefaultSpec, Literal};
 use crate::schema::session::{Session, mode};
 use crate::schema::{Column, Doubt, Formula, Generated, IndexKind, Kind, Table, charset};
@@ -32,7 +33,10 @@ pub struct ColumnSpec {
     formula: Option<Formula>,
     volatile: bool,
     uses_time_zone: bool,
-    pub collation: Option<String>,
+    /// After COLLATE, in lower case.
+    collation: Option<String>,
+    /// `BINARY`, which stands for the binary collation of its character set.
+    has_binary_collation: bool,
     pub default: Option<DefaultSpec>,
     pub on_update_now: bool,
     /// Those that are declared with the column.
@@ -46,9 +50,24 @@ pub struct ColumnSpec {
 }
 
 impl ColumnSpec {
-    /// The column in a table with this default character set.
-    pub fn resolve(&self, session: &Session, table_charset: &str) -> Column {
-        let (kind, details) = self.data_type.resolve(table_charset);
+    /// That of the column's text or labels in this table.
+    fn collated(&self, session: &Session, table: &Table) -> Collated {
+        let own = self.data_type.charset.as_deref();
+        let charset = own.unwrap_or(&table.charset);
+        match self.collation.as_deref() {
+            None if self.has_binary_collation => {
+                Collated::new(session, charset, Some(&format!("{charset}_bin")))
+            }
+            None if own.is_none() => Collated::of_table(table),
+            named => Collated::new(session, charset, named),
+        }
+    }
+
+    /// The column with the defaults of this table.
+    pub fn resolve(&self, session: &Session, table: &Table) -> Column {
+        let (kind, details) = self.data_type.resolve(&table.charset);
+        let is_text = matches!(kind, Kind::Text { .. });
+        let collation = self.collated(session, table).collation.filter(|_| is_text);
         let legacy = session.legacy_timestamps && matches!(kind, Kind::Timestamp(_));
         let mut column = Column {
             name: self.name.clone(),
@@ -63,7 +82,7 @@ impl ColumnSpec {
             formula: self.formula.clone(),
             volatile: self.volatile,
             uses_time_zone: self.uses_time_zone,
-            collation: None,
+            collation,
             is_row_end: self.row_end,
             is_implicit: false,
         };
@@ -126,7 +145,7 @@ pub fn column_name(sql: &mut Cursor<'_>) -> Option<String> {
 
 pub fn column(sql: &mut Cursor<'_>, session: &Session) -> Option<ColumnSpec> {
     let name = column_name(sql)?;
-    let serial = sql.is("SERIAL");
+    let (serial, is_json) = (sql.is("SERIAL"), sql.is("JSON"));
     let other_types = session.mariadb && session.has(mode::ORACLE | mode::MAXDB);
     let mut spec = ColumnSpec {
         name,
@@ -139,6 +158,7 @@ pub fn column(sql: &mut Cursor<'_>, session: &Session) -> Option<ColumnSpec> {
         volatile: false,
         uses_time_zone: false,
         collation: None,
+        has_binary_collation: session.mariadb && is_json,
         default: None,
         on_update_now: false,
         keys: Vec::new(),
@@ -229,9 +249,11 @@ fn charset_attribute(sql: &mut Cursor<'_>, spec: &mut ColumnSpec) -> Option<()> 
     if sql.eat_any(&["CHARACTER SET", "CHAR SET", "CHARSET"]) {
         *charset = Some(charset::canonical(&sql.name_or_string()?));
     } else if sql.eat("COLLATE") {
-        let implied = charset::of_collation(spec.collation.insert(sql.name_or_string()?));
-        *charset = charset.take().or(implied);
-    } else if !sql.eat("BINARY") {
+        let name = spec.collation.insert(sql.name_or_string()?.to_ascii_lowercase());
+        *charset = charset.take().or(charset::of_collation(name));
+    } else if sql.eat("BINARY") {
+        spec.has_binary_collation = true;
+    } else {
         let shorthands = [("ASCII", "latin1"), ("UNICODE", "ucs2"), ("BYTE", "binary")];
         *charset = Some(shorthands.iter().find(|(word, _)| sql.eat(word))?.1.to_owned());
     }

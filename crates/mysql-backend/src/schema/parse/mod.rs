@@ -15,6 +15,6 @@ pub use alter::{Alteration, ColumnChange, Dropped, Exchange, Position, alteratio
 pub use cursor::TableSyntax;
 pub use data_type::{fit_varchar, sequence_type};
 pub use key::{ForeignKeySpec, IndexSpec, Key};
-pub use options::{Options, charset_option};
+pub use options::{Options, charset_clause};
 pub use plimsoll_mysql::sql::Cursor;
 pub use table::{TableBody, table_body};

@@ -1,6 +1,7 @@
 //! Table options.
 
 use super::{Cursor, literal};
+use crate::schema::collation::Clause;
 use crate::schema::{charset, engine};
 
 /// Options that need no `=`, and change neither rows nor columns.
@@ -17,9 +18,8 @@ const WITHOUT_EFFECT: &[&str] = &[
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     pub engine: Option<String>,
-    /// `default` stands for that of the database.
-    pub charset: Option<String>,
-    pub collation: Option<String>,
+    /// In the order of the text.
+    pub charset: Vec<Clause>,
     pub versioned: bool,
     pub sequence: Option<bool>,
 }
@@ -27,12 +27,8 @@ pub struct Options {
 impl Options {
     /// Reads one option.
     pub fn read(&mut self, sql: &mut Cursor<'_>) -> Option<()> {
-        let mut stated = sql.clone();
-        if stated.eat("COLLATE") {
-            stated.eat_symbol(b'=');
-            self.collation = stated.name();
-        }
-        if sql.attempt(|sql| charset_option(sql, &mut self.charset)).is_some() {
+        if let Some(clause) = sql.attempt(charset_clause) {
+            self.charset.push(clause);
             return Some(());
         }
         if sql.eat("WITH SYSTEM VERSIONING") {
@@ -57,14 +53,11 @@ impl Options {
 }
 
 /// `[DEFAULT] CHARACTER SET` or `COLLATE`, of a table or a database.
-pub fn charset_option(sql: &mut Cursor<'_>, charset: &mut Option<String>) -> Option<()> {
+pub fn charset_clause(sql: &mut Cursor<'_>) -> Option<Clause> {
     sql.eat("DEFAULT");
     let collation = sql.eat("COLLATE");
     (collation || sql.eat_any(&["CHARACTER SET", "CHAR SET", "CHARSET"])).then_some(())?;
     sql.eat_symbol(b'=');
-    let name = sql.name_or_string()?;
-    let named =
-        if collation { charset::of_collation(&name) } else { Some(charset::canonical(&name)) };
-    *charset = named.or(charset.take());
-    Some(())
+    let name = sql.name_or_string()?.to_ascii_lowercase();
+    Some(if collation { Clause::Collate(name) } else { Clause::Charset(charset::canonical(&name)) })
 }
