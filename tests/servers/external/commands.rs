@@ -169,7 +169,7 @@ async fn a_slow_copy_ends_and_a_reset_binlog_stops_the_feed(kind: Kind) -> Resul
         .run(&format!(
             "CREATE DATABASE other; CREATE DATABASE shop; USE shop; \
              CREATE TABLE t (id INT AUTO_INCREMENT PRIMARY KEY, note CHAR(99)); INSERT INTO t VALUES (1, REPEAT('x', 40)){double}; \
-             CREATE TABLE asks (id INT PRIMARY KEY, e ENUM('yes', '?')) CHARSET utf8mb4"
+             CREATE TABLE asks (id INT PRIMARY KEY, e ENUM('yes', '?')) CHARSET utf8mb4; INSERT INTO asks VALUES (0, '?')"
         ))
         .await?;
     let filtered = format!("tail --source mysql://reader@127.0.0.1:{}/other", server.port);
@@ -184,7 +184,7 @@ async fn a_slow_copy_ends_and_a_reset_binlog_stops_the_feed(kind: Kind) -> Resul
     tail.says("following").await?;
     server.run("INSERT INTO shop.asks VALUES (1, '?')").await?;
     tail.prints(1).await?;
-    ensure!(tail.changes()?[0]["after"]["e"] == 2, "a label in doubt was printed");
+    ensure!(tail.changes()?[0]["after"]["e"] == "?", "the label was not printed");
     let version =
         server.rows("SELECT @@version LIKE '8.0%' OR @@version NOT RLIKE '^[89]'").await?;
     server

@@ -3,6 +3,7 @@
 mod cluster;
 mod commands;
 mod cutover;
+mod labels;
 mod failovers;
 mod job;
 mod least;

@@ -257,11 +257,13 @@ pub fn only_read(general_log: &Path) -> Result<()> {
 
 fn is_reading(statement: &str) -> bool {
     let statement = statement.trim_start_matches([' ', '(', '\n']).to_uppercase();
+    let statement = statement.trim_start_matches("BEGIN NOT ATOMIC ");
     let starts = ["SELECT", "SHOW", "START TRANSACTION", "SAVEPOINT", "ROLLBACK", "COMMIT", "DO "];
     let lasts =
         ["GLOBAL ", "PERSIST", "PASSWORD", " FOR "].iter().any(|word| statement.contains(word));
     starts.iter().any(|start| statement.starts_with(start))
-        || statement.trim().is_empty()
+        || matches!(statement.trim(), "" | "END")
+        || statement.starts_with("DECLARE") && statement.contains(" TYPE OF ")
         || statement.starts_with("SET STATEMENT LOCK_WAIT_TIMEOUT=0 FOR SELECT")
         || statement.starts_with("XA RECOVER")
         || statement.starts_with("KILL")

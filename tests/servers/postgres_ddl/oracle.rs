@@ -357,6 +357,9 @@ fn difference(ours: &Table, theirs: &Table) -> Option<String> {
         let mut table = Table { plain_indexes_uncertain: false, lost: None, ..table.clone() };
         table.foreign_keys.iter_mut().for_each(|key| key.unchecked = false);
         table.partitions.iter_mut().for_each(|partitions| partitions.is_unvalidated = false);
+        for labels in table.columns.iter_mut().filter_map(|column| column.labels.as_mut()) {
+            labels.irregular.clear();
+        }
         // A collation may be unknown on either side.
         table.collation.take_if(|_| ours.collation.is_none() || theirs.collation.is_none());
         for (column, (a, b)) in

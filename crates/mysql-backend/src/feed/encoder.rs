@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 
 use plimsoll_mysql::binlog::Event;
-use plimsoll_mysql::changes::line::{NamedTable, Opening, check_integers, field};
+use plimsoll_mysql::changes::line::{NamedTable, Opening, check_values, field};
 use plimsoll_mysql::changes::statement::{excerpt, is_dml};
 use plimsoll_mysql::changes::{self, Change, Changes, Dialect, Envelope, Numbered, RowChange, TableCache, credentials};
 use plimsoll_node::token::Token;
@@ -242,7 +242,7 @@ impl Encoder {
                 }
                 let shape = self.shaping.table(&row.table, envelope, dialect.mariadb, &mut self.warnings)?;
                 row.before.iter_mut().chain(&mut row.after).for_each(|image| shape.apply(image));
-                check_integers(&row).map_err(|why| line::undecodable(envelope, why))?;
+                check_values(&row).map_err(|why| line::undecodable(envelope, why))?;
                 opening.write(place, row.operation.name(), out)?;
                 shape.write(row.before.as_ref(), row.after.as_ref(), out)?;
             }

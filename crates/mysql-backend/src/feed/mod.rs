@@ -28,6 +28,7 @@ mod encoder;
 mod error;
 mod excluded;
 mod feeds;
+mod labels;
 mod line;
 mod monitor;
 mod out;

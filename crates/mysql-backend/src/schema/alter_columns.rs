@@ -7,7 +7,7 @@ use super::collation::Collated;
 use super::defaults::{self, DefaultSpec};
 use super::parse::{Alteration, ColumnChange, Dropped, Position, fit_varchar};
 use super::session::Session;
-use super::{Column, Doubt, Kind, Origin, Table, charset, conversion};
+use super::{Column, Doubt, Kind, Origin, Table, charset, conversion, labels};
 
 /// What is known of a column of the new definition, besides the [`Column`].
 #[derive(Debug, Clone, Default)]
@@ -170,37 +170,63 @@ fn place(
 }
 
 /// `CONVERT TO CHARACTER SET`. A TEXT type grows to hold as many characters as before.
-pub fn convert(table: &mut Table, sources: &[Source], collated: &Collated) {
-    let (to, mut doubt) = (collated.charset.as_str(), None);
+pub fn convert(table: &mut Table, sources: &[Source], to: &Collated) {
+    let mut doubts = Vec::new();
     for (column, source) in table.columns.iter_mut().zip(sources) {
-        if matches!(column.kind, Kind::Text { .. }) {
-            column.collation = collated.collation.clone().filter(|_| source.clause.is_none());
-        }
-        let certain = match &mut column.kind {
-            Kind::Text { charset, .. } if charset == to => true,
-            Kind::Text { length, charset, .. } => {
-                if column.details.blob {
-                    let characters = *length / charset::width(charset);
-                    *length = charset::blob_length(characters.saturating_mul(charset::width(to)));
-                }
-                fit_varchar(length, &mut column.details, to);
-                to.clone_into(charset);
-                // The flavors differ on a column that names another character set in the same statement.
-                source.clause.is_none()
+        let own = match &column.kind {
+            Kind::Text { charset, .. } => Some(charset),
+            _ => column.labels.as_ref().map(|labels| &labels.charset),
+        };
+        // The flavors differ on a column that names another character set in the same statement.
+        let names_other =
+            source.clause.is_some() && own.is_some_and(|own| *own != to.charset && own != "binary");
+        let is_certain = match column.kind {
+            Kind::Text { .. } => {
+                column.collation = to.collation.clone().filter(|_| source.clause.is_none());
+                convert_text(column, &to.charset);
+                !names_other
             }
-            // The servers keep the bytes of labels.
-            Kind::Enum(labels) | Kind::Set(labels) => {
-                charset::extends_ascii(to) && labels.iter().all(|label| label.is_ascii())
-            }
+            Kind::Enum(_) | Kind::Set(_) => convert_labels(column, &to.charset),
             _ => true,
         };
-        if !certain || to == "binary" || to.is_empty() {
-            doubt = Some(format!("CONVERT TO CHARACTER SET may change column {}", column.name));
+        if !is_certain || to.charset == "binary" || to.charset.is_empty() {
+            let is_unknown = names_other || to.charset.is_empty();
+            let doubt = if is_unknown { Doubt::Columns } else { Doubt::Rows };
+            doubts.push((
+                doubt,
+                format!("CONVERT TO CHARACTER SET may change column {}", column.name),
+            ));
         }
     }
-    if let Some(why) = doubt {
-        table.make_stale(Doubt::Columns, why);
+    for (doubt, why) in doubts {
+        table.make_stale(doubt, why);
     }
+}
+
+fn convert_text(column: &mut Column, to: &str) {
+    let Kind::Text { length, fixed, charset } = &mut column.kind else { return };
+    if charset == to {
+        return;
+    }
+    if column.details.blob {
+        let characters = *length / charset::width(charset);
+        *length = charset::blob_length(characters.saturating_mul(charset::width(to)));
+    }
+    fit_varchar(length, &mut column.details, to);
+    to.clone_into(charset);
+    if to == "binary" {
+        let binary = Kind::Binary { length: *length, fixed: *fixed };
+        (column.kind, column.collation) = (binary, None);
+    }
+}
+
+/// Returns whether each row certainly keeps its label.
+fn convert_labels(column: &mut Column, to: &str) -> bool {
+    let before = labels::labels_of(column);
+    labels::convert(column, to);
+    charset::extends_ascii(to)
+        && before.iter().all(|label| label.text().is_some_and(str::is_ascii))
+        && labels::labels_of(column) == before
 }
 
 /// Where the values of each column of `table` come from.

@@ -50,6 +50,7 @@ fn own_column(name: &str, kind: Kind) -> Column {
         collation: None,
         is_row_end: false,
         is_implicit: false,
+        labels: None,
     }
 }
 

@@ -4,7 +4,7 @@ use plimsoll_mysql::changes::selected::Declared;
 use serde::{Deserialize, Serialize};
 use wal::{Body, Lsn, Timestamp};
 
-use super::{Context, Table, charset, collation, read_definition};
+use super::{Context, StoredLabel, Table, charset, collation, read_definition, restore_labels};
 use crate::snapshot::{Blob, Storage};
 
 /// An open snapshot, without its rows.
@@ -47,6 +47,9 @@ pub struct ExportedTable {
     pub name: String,
     /// The result of `SHOW CREATE TABLE`.
     pub definition: Blob,
+    /// Those that `definition` may show altered, as far as the server tells them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub labels: Vec<StoredLabel>,
     pub storage: Storage,
     /// In the order of a row's values.
     pub columns: Vec<Declared>,
@@ -93,6 +96,7 @@ pub fn table_of(context: &Context, exported: &ExportedTable) -> Table {
         stale: has_rows.then_some(why),
         ..Table::default()
     });
+    restore_labels(&mut table, &exported.labels);
     table.has_triggers = exported.has_triggers;
     if !has_rows {
         table.without_rows.get_or_insert_with(|| "a table without rows of its own".to_owned());

@@ -15,10 +15,12 @@ mod databases;
 mod defaults;
 mod dml;
 mod edit;
+mod encoding;
 mod engine;
 mod export;
 mod formula;
 mod keys;
+mod labels;
 mod misleading;
 mod model;
 mod parse;
@@ -32,11 +34,12 @@ mod temporal;
 mod tests;
 
 pub use export::{Export, ExportedTable, context_of, from_record, is_record, table_of, to_record};
+pub use labels::{StoredLabel, labels_of, restore_labels};
 pub use misleading::Misleading;
 pub use model::{
     Action, Cause, Column, ColumnDefault, Context, DateFunction, Doubt, ForeignKey, Generated,
-    Index, IndexDetails, IndexKind, Kind, Lost, Partitioning, Schema, Table, TableName,
-    TypeDetails, Values, is_system_database,
+    Index, IndexDetails, IndexKind, Kind, LabelDetails, Lost, Partitioning, Schema, Table,
+    TableName, TypeDetails, Values, is_system_database,
 };
 pub(crate) use model::{Formula, Partition, PartitionKey};
 pub use partitions::{Removed, Span};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::snapshot::Offsets;
+use crate::snapshot::{Blob, Offsets};
 use serde::{Deserialize, Serialize};
 
 /// A table's name at the source. In lower case if [`Context::lower_case_names`].
@@ -211,6 +211,17 @@ pub struct Column {
     /// The server has added it for that period, and keeps it after the declared columns.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_implicit: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub labels: Option<LabelDetails>,
+}
+
+/// What [`Kind::Enum`] and [`Kind::Set`] do not say. Definitions that 0.3.0 has stored lack it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LabelDetails {
+    /// Empty if unknown.
+    pub charset: String,
+    /// The positions of the labels whose text is only a placeholder, with their bytes if those are known.
+    pub irregular: BTreeMap<usize, Option<Blob>>,
 }
 
 /// What decides, besides the [`Kind`], whether a change of type keeps all values.

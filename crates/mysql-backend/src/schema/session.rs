@@ -47,6 +47,8 @@ pub struct Session {
     pub lower_case_names: bool,
     /// The text is the result of `SHOW CREATE TABLE`.
     pub from_show_create: bool,
+    /// The server may have written the text in that way, and not a client.
+    pub may_be_printed: bool,
     pub database: String,
     pub sql_mode: u64,
     pub client_charset: &'static str,
@@ -76,6 +78,7 @@ impl Session {
         let defaults = mapped.chain(vars.default_collation_for_utf8mb4);
         Session {
             from_show_create: false,
+            may_be_printed: may_be_printed(context, statement),
             database: statement.database.to_owned(),
             sql_mode: vars.sql_mode.unwrap_or(0),
             client_charset: charset(vars.charset.map(|set| set.client)).unwrap_or(""),
@@ -133,6 +136,23 @@ impl Session {
     pub fn table_name(&self, database: Option<&str>, name: &str) -> TableName {
         TableName { database: self.fold(database.unwrap_or(&self.database)), name: self.fold(name) }
     }
+}
+
+/// As for CREATE TABLE … SELECT, for LIKE a temporary table, and for MySQL's generated primary key. A dump has the same
+/// text, but is atomic DDL with a transaction number.
+fn may_be_printed(context: &Context, Statement { text, session, .. }: &Statement<'_>) -> bool {
+    let is_from_client = match context.mariadb {
+        true => session.mariadb_xid.is_some_and(|xid| xid != 0),
+        false => {
+            session.ddl_xid.is_some()
+                && text.contains(" DEFAULT CHARSET=")
+                && !text.contains("my_row_id")
+        }
+    };
+    text.starts_with("CREATE ")
+        && text.contains(" (\n  ")
+        && (text.contains(" enum(") || text.contains(" set("))
+        && !is_from_client
 }
 
 fn utc_offset(context: &Context, zone: &[u8]) -> Option<i32> {

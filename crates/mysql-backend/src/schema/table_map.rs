@@ -6,8 +6,7 @@ use plimsoll_mysql::binlog::ColumnType;
 use plimsoll_mysql::changes::defined::{Defined, DefinedColumn};
 use plimsoll_mysql::changes::{self, Detail};
 
-use super::{Column, Doubt, Index, IndexKind, Kind, Table};
-use crate::snapshot::labels::may_hide_characters;
+use super::{Column, Doubt, Index, IndexKind, Kind, Table, labels_of};
 
 const BIGINT: u8 = 8;
 /// MySQL has a hidden column for each expression of an index.
@@ -53,8 +52,6 @@ pub struct RowDefinition {
     mariadb: bool,
     /// How many columns of its own the server may add.
     internal_max: usize,
-    /// A column whose labels may be wrong.
-    doubtful_labels: Option<String>,
 }
 
 impl RowDefinition {
@@ -89,36 +86,18 @@ impl RowDefinition {
             true => of_kind(IndexKind::Unique).filter(may_have_hash).count(),
             false => KEY_PARTS_MAX * of_kind(IndexKind::Other).count(),
         };
-        let columns = table.columns.iter().map(|column| defined(table, column)).collect();
-        let doubtful = table.columns.iter().find(|column| may_have_lost_labels(table, column));
+        let columns = table.columns.iter().map(defined).collect();
         Some(RowDefinition {
             defined: Arc::new(Defined { columns, key: key.unwrap_or_default() }),
             kinds: table.columns.iter().map(|column| column.kind.clone()).collect(),
             mariadb,
             internal_max,
-            doubtful_labels: doubtful.map(|column| column.name.clone()),
         })
     }
 
     /// # Errors
-    /// How `logged` differs, or why its values would not be certain.
-    pub fn fit(&self, logged: &changes::Table) -> Result<Arc<Defined>, String> {
-        match &self.doubtful_labels {
-            Some(column) => Err(format!(
-                "a label of its column {column} has a question mark, which may stand for another character"
-            )),
-            None => self.fit_without_labels(logged),
-        }
-    }
-
-    /// As [`RowDefinition::fit`], for a reader that takes a number where a label is in doubt.
-    ///
-    /// # Errors
     /// How `logged` differs.
-    pub(crate) fn fit_without_labels(
-        &self,
-        logged: &changes::Table,
-    ) -> Result<Arc<Defined>, String> {
+    pub fn fit(&self, logged: &changes::Table) -> Result<Arc<Defined>, String> {
         let count = self.kinds.len();
         let may_be_internal = |more: &[changes::Column]| {
             more.len() <= self.internal_max
@@ -143,24 +122,15 @@ impl RowDefinition {
     }
 }
 
-fn defined(table: &Table, column: &Column) -> DefinedColumn {
-    let (mut charset, mut labels, mut unsigned) = (None, Vec::new(), column.details.unsigned);
+fn defined(column: &Column) -> DefinedColumn {
+    let (mut charset, mut unsigned) = (None, column.details.unsigned);
     match &column.kind {
         Kind::Integer { unsigned: is_unsigned, .. } => unsigned = *is_unsigned,
         Kind::Text { charset: name, .. } => charset = Some(name.clone()),
         Kind::Binary { .. } | Kind::Vector | Kind::Uuid | Kind::Inet4 | Kind::Inet6 => {
             charset = Some("binary".to_owned());
         }
-        _ if may_have_lost_labels(table, column) => {}
-        Kind::Enum(all) | Kind::Set(all) => labels.clone_from(all),
         _ => {}
     }
-    DefinedColumn { name: column.name.clone(), unsigned, charset, labels }
-}
-
-/// SHOW CREATE TABLE prints `?` for each character outside utf8mb3.
-fn may_have_lost_labels(table: &Table, column: &Column) -> bool {
-    let charset = column.collation.as_deref().unwrap_or(&table.charset);
-    matches!(&column.kind, Kind::Enum(all) | Kind::Set(all) if all.iter().any(|it| it.contains('?')))
-        && may_hide_characters(charset)
+    DefinedColumn { name: column.name.clone(), unsigned, charset, labels: labels_of(column) }
 }

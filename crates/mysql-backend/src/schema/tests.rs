@@ -2,9 +2,11 @@
 
 use plimsoll_mysql::binlog::{QueryCharset, StatusVars};
 use plimsoll_mysql::changes::Value;
+use plimsoll_mysql::changes::defined::Label;
 
 use crate::schema::{
-    Doubt, Origin, Outcome, RowDefinition, Schema, Statement, Table, follow, read_definition,
+    Doubt, Origin, Outcome, RowDefinition, Schema, Statement, Table, follow, labels_of,
+    read_definition,
 };
 
 fn statement(text: &str) -> Statement<'_> {
@@ -121,6 +123,26 @@ fn default_has_the_meaning_of_the_version() {
         assert_eq!(table.charset, charset, "{clauses} on {server:?}");
         assert_eq!(table.doubts(Doubt::Columns), charset.is_empty());
     }
+}
+
+#[test]
+fn a_question_mark_is_a_label_unless_a_server_may_have_printed_it() {
+    let mut schema = schema();
+    let text = |text: &str| Label::Text(text.to_owned());
+    let labels = |schema: &Schema, name| {
+        labels_of(&schema.tables[&schema.context.table_name("d", name)].columns[0])
+    };
+    assert!(!run(&mut schema, "CREATE TABLE v (a ENUM('a', 'b?'))").imprecise);
+    assert_eq!(labels(&schema, "v"), [text("a"), text("b?")]);
+    assert!(run(&mut schema, "CREATE TABLE `w` (\n  `a` enum('a','b?')\n)").imprecise);
+    assert_eq!(labels(&schema, "w"), [text("a"), Label::Unknown]);
+    let table = &schema.tables[&schema.context.table_name("d", "w")];
+    let stored = serde_json::to_string(table).unwrap();
+    assert_eq!(&serde_json::from_str::<Table>(&stored).unwrap(), table);
+    let released = r#"{"columns":[{"name":"a","kind":{"enum":["a","b?"]},"nullable":true,
+        "auto_increment":false,"generated":null,"default":null,"on_update_now":false}]}"#;
+    let released: Table = serde_json::from_str(released).unwrap();
+    assert_eq!(labels_of(&released.columns[0]), [text("a"), Label::Unknown]);
 }
 
 #[test]

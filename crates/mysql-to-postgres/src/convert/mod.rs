@@ -51,6 +51,10 @@ fn write(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
 /// `to` cannot hold it. `out` may then have a part of it.
 pub fn convert(value: &Value, kind: &Kind, to: Type, out: &mut Vec<u8>) -> Result<(), Unfit> {
     match (value, kind) {
+        (Value::UnknownLabel, _) => {
+            let why = "a label that the source shows only in rows".to_owned();
+            return Err(Unfit { why, better: None });
+        }
         (Value::Integer(_), Kind::Enum(_)) => return Err(unreadable_label()),
         (Value::Integer(number), _) if to == Type::of(kind) => write(out, format_args!("{number}")),
         (Value::Integer(number), _) => number_text(&number.to_string(), kind, to, out)?,

@@ -150,22 +150,24 @@ impl Operation {
     }
 }
 
-/// Fails with [`Error::Unrepresentable`] if the binlog does not say whether a value is signed.
-pub fn check_integers(row: &RowChange) -> Result<(), Error> {
-    if row.table.detail != Detail::Absent {
-        return Ok(());
-    }
+/// Fails with [`Error::Unrepresentable`] if a value's sign or label is not known.
+pub fn check_values(row: &RowChange) -> Result<(), Error> {
     let mut values = row.before.iter().chain(&row.after).flat_map(|image| &image.values);
-    let found = values.find(|(_, value)| matches!(value, Value::Ambiguous { .. }));
-    let Some(column) = found.and_then(|(index, _)| row.table.columns.get(*index)) else {
-        return Ok(());
-    };
-    let what = format!(
-        "a value in column {} of {} that may be signed or unsigned (set binlog_row_metadata=FULL \
-         on every server)",
-        column.name,
-        row.table.display()
-    );
+    let found = values.find_map(|(index, value)| {
+        let why = match value {
+            Value::Ambiguous { .. } => {
+                "that may be signed or unsigned (set binlog_row_metadata=FULL on every server)"
+            }
+            Value::UnknownLabel => {
+                "whose label the server shows only in rows (start the feed again, which looks for such a \
+                 row; if it ends here again, take a new snapshot)"
+            }
+            _ => return None,
+        };
+        Some((row.table.columns.get(*index)?, why))
+    });
+    let Some((column, why)) = found else { return Ok(()) };
+    let what = format!("a value in column {} of {} {why}", column.name, row.table.display());
     Err(Error::Unrepresentable { what })
 }
 

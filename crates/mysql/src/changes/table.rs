@@ -2,6 +2,7 @@
 
 use super::Error;
 use super::decode_legacy;
+use super::defined::Label;
 use crate::binlog::{Checksum, ColumnType, FormatDescription, TableMap};
 use crate::charset::Charset;
 
@@ -58,7 +59,7 @@ pub struct Column {
     /// For strings, ENUM and SET, if the table map has it.
     pub(super) charset: Option<Charset>,
     /// The labels of an ENUM or SET, if the table map has them and they can be converted.
-    pub(super) words: Vec<String>,
+    pub(super) words: Vec<Label>,
     /// Its values are wanted as they are stored: see [`Table::verbatim`].
     pub(super) verbatim: bool,
     /// Legacy character sets such as sjis are converted too.

@@ -1,5 +1,6 @@
 //! Parses a table map's column metadata, for decoding values.
 
+use super::defined::Label;
 use super::{Column, DeclaredColumns, Detail, Dialect, Error, Table};
 use crate::binlog::reader::Reader;
 use crate::binlog::{ColumnType, TableMap, TableMetadata};
@@ -168,7 +169,7 @@ fn read_labels(
         for _ in 0..reader.lenenc()? {
             let len = reader.lenenc()?;
             let word = reader.take_u64(len)?;
-            words.push(column.label(word));
+            words.push(column.label(word).map(Label::Text));
         }
         // Unless all labels convert, use none: the numbers carry the same information.
         column.words = words.into_iter().collect::<Option<_>>().unwrap_or_default();

@@ -2,7 +2,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use wal::{BinlogPosition, Lsn, Timestamp, Transaction, TransactionClass};
 
-use super::line::{Opening, RowFormat, check_integers};
+use super::line::{Opening, RowFormat, check_values};
 use super::*;
 use crate::binlog::{Checksum, Event, EventHeader, EventKind, events};
 
@@ -44,7 +44,7 @@ fn each_line(of: &Transaction, mariadb: bool) -> Result<Vec<Result<String, Error
     let envelope = Envelope::new("token".to_owned(), Lsn::FIRST, timestamp, of);
     let line = |one: Result<Numbered, Error>| {
         let Numbered { change: Change::Row(row), index, last } = one? else { unreachable!() };
-        check_integers(&row)?;
+        check_values(&row)?;
         let mut line = Vec::new();
         Opening::new(&envelope).write((index, last), row.operation.name(), &mut line).unwrap();
         RowFormat::new(&row.table).write(row.before.as_ref(), row.after.as_ref(), &mut line).unwrap();

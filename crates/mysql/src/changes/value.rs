@@ -8,6 +8,7 @@ use bytes::Bytes;
 use flate2::read::{DeflateDecoder, ZlibDecoder};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
+use super::defined::Label;
 use super::json::{self, Difference, Json};
 use super::{Column, Detail, EXPANDED_MAX, Text, temporal};
 use crate::binlog::{Cell, number};
@@ -27,6 +28,8 @@ pub enum Value {
         /// The value if it is UNSIGNED.
         unsigned: u64,
     },
+    /// An ENUM or SET with a label that the table's definition does not show. It is never written as JSON.
+    UnknownLabel,
     /// FLOAT: the shortest number that reads back as the same.
     Float(f32),
     /// DOUBLE, the same.
@@ -219,7 +222,11 @@ fn enumerated(column: &Column, number: u64) -> Option<Value> {
         };
     };
     let word = usize::try_from(before).ok().and_then(|before| column.words.get(before));
-    word.map(|word| Value::text(word.as_str()))
+    match word? {
+        Label::Text(text) => Some(Value::text(text.as_str())),
+        Label::Bytes(_) => i64::try_from(number).ok().map(Value::Integer),
+        Label::Unknown => Some(Value::UnknownLabel),
+    }
 }
 
 /// The lowest bit is the first label. Without labels, the value is the number as text, because it may have 64 bits.
@@ -233,14 +240,19 @@ fn set(column: &Column, bits: u64) -> Option<Value> {
     }
     let is_set = |index: u32| bits.checked_shr(index).is_some_and(|bits| bits & 1 == 1);
     let chosen = (0..).zip(&column.words).filter(|(index, _)| is_set(*index));
-    let chosen: Vec<&str> = chosen.map(|(_, word)| word.as_str()).collect();
-    Some(Value::text(chosen.join(",")))
+    let chosen: Vec<&Label> = chosen.map(|(_, word)| word).collect();
+    if chosen.contains(&&Label::Unknown) {
+        return Some(Value::UnknownLabel);
+    }
+    let texts: Option<Vec<&str>> = chosen.into_iter().map(Label::text).collect();
+    Some(Value::text(texts.map_or_else(|| bits.to_string(), |texts| texts.join(","))))
 }
 
 impl Serialize for Value {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         match self {
             Value::Null => to.serialize_none(),
+            Value::UnknownLabel => Err(serde::ser::Error::custom("a label is not known")),
             Value::Integer(number) => to.serialize_i64(*number),
             Value::Ambiguous { signed, unsigned } => {
                 let mut map = to.serialize_map(Some(2))?;

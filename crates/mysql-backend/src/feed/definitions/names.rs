@@ -61,9 +61,7 @@ impl Definitions {
             return Ok(None);
         }
         let name = (logged.database.clone(), logged.name.clone());
-        if let Some(Ok(defined)) =
-            self.state().names.tables.get(&name).map(|it| it.fit_without_labels(logged))
-        {
+        if let Some(Ok(defined)) = self.state().names.tables.get(&name).map(|it| it.fit(logged)) {
             return Ok(Some(defined));
         }
         let mut why = "its definition at this position is not known".to_owned();
@@ -75,7 +73,7 @@ impl Definitions {
             Origin::Inherited,
         ] {
             let Some(definition) = self.definition(origin, &name) else { continue };
-            match definition.fit_without_labels(logged) {
+            match definition.fit(logged) {
                 Ok(defined) => {
                     self.state().names.tables.insert(name, definition);
                     return Ok(Some(defined));

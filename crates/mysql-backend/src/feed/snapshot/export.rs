@@ -1,11 +1,14 @@
 //! A snapshot for a replica of another engine, whose rows must have the values that the binlog would give.
 
+use std::collections::HashSet;
+
 use plimsoll_mysql::changes::selected::{Forms, Selected};
-use plimsoll_mysql::server::{self, Flavor, Session, text, version};
+use plimsoll_mysql::server::{self, Flavor, Row, Session, text, version};
 use serde::{Deserialize, Serialize};
 use wal::{Lsn, Timestamp};
 
 use super::columns;
+use crate::feed::labels;
 use crate::snapshot::{Catalog, Error, SYSTEM_DATABASES, Table};
 use crate::table_sql::key::{Key, KeyColumn};
 
@@ -44,6 +47,33 @@ pub struct Cursor {
     pub after: Option<Key>,
 }
 
+/// `triggers` have their table's database and name in the second and third column.
+async fn tables(
+    session: &mut Session,
+    catalog: &Catalog,
+    triggers: &[Row],
+) -> Result<Vec<ExportedTable>, Error> {
+    let triggered: HashSet<_> = triggers.iter().map(|row| (text(row, 1), text(row, 2))).collect();
+    let listed = columns::columns(session).await?;
+    let mut tables = Vec::new();
+    for table in &catalog.tables {
+        let name = (table.database.clone(), table.name.clone());
+        let labels = labels::read(session, (&name.0, &name.1), &table.definition.0).await?;
+        tables.push(ExportedTable {
+            columns: columns::declared(table, listed.get(&name).map_or(&[], Vec::as_slice)),
+            has_triggers: triggered.contains(&name),
+            database: name.0,
+            name: name.1,
+            definition: table.definition.clone(),
+            labels,
+            storage: table.storage.clone(),
+            bytes: table.bytes,
+            changing: false,
+        });
+    }
+    Ok(tables)
+}
+
 impl Export {
     /// `session` is at the snapshot's server.
     pub async fn describe(
@@ -67,22 +97,7 @@ impl Export {
              FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA NOT IN {SYSTEM_DATABASES}"
         );
         let routines = session.rows(programs).await?;
-        let triggered: std::collections::HashSet<_> =
-            triggers.iter().map(|row| (text(row, 1), text(row, 2))).collect();
-        let listed = columns::columns(session).await?;
-        let exported = |table: &Table| {
-            let name = (table.database.clone(), table.name.clone());
-            ExportedTable {
-                columns: columns::declared(table, listed.get(&name).map_or(&[], Vec::as_slice)),
-                has_triggers: triggered.contains(&name),
-                database: name.0,
-                name: name.1,
-                definition: table.definition.clone(),
-                storage: table.storage.clone(),
-                bytes: table.bytes,
-                changing: false,
-            }
-        };
+        let tables = Box::pin(tables(session, catalog, &triggers)).await?;
         let settings =
             "SELECT @@lower_case_table_names,@@GLOBAL.default_storage_engine,@@system_time_zone";
         let settings = session.row(settings).await?;
@@ -104,7 +119,7 @@ impl Export {
             system_time_zone: text(&settings, 2),
             views: views.iter().map(|row| (text(row, 0), text(row, 1))).collect(),
             databases: databases.map(|one| (one.name.clone(), one.collation.clone())).collect(),
-            tables: catalog.tables.iter().map(exported).collect(),
+            tables,
             functions: functions.map(|row| text(row, 2)).collect(),
             routines: routines
                 .iter()

@@ -43,7 +43,11 @@ pub fn literal(column: &Column, special: Option<Special>, value: &Value) -> Opti
             binary(&bytes)
         }
         Value::Document(json) => document(json)?,
-        Value::Float(_) | Value::Double(_) | Value::Differences(_) | Value::Ambiguous { .. } => {
+        Value::Float(_)
+        | Value::Double(_)
+        | Value::Differences(_)
+        | Value::Ambiguous { .. }
+        | Value::UnknownLabel => {
             return None;
         }
     })

@@ -10,7 +10,7 @@ use super::literal;
 use crate::schema::collation::Collated;
 use crate::schema::defaults::{self, DefaultSpec, Literal};
 use crate::schema::session::{Session, mode};
-use crate::schema::{Column, Doubt, Formula, Generated, IndexKind, Kind, Table, charset};
+use crate::schema::{Column, Doubt, Formula, Generated, IndexKind, Kind, Table, charset, labels};
 
 /// Functions that give another result each time. Only MariaDB's virtual columns can have them. These need no parentheses.
 #[rustfmt::skip]
@@ -67,7 +67,7 @@ impl ColumnSpec {
     pub fn resolve(&self, session: &Session, table: &Table) -> Column {
         let (kind, details) = self.data_type.resolve(&table.charset);
         let is_text = matches!(kind, Kind::Text { .. });
-        let collation = self.collated(session, table).collation.filter(|_| is_text);
+        let Collated { charset, collation } = self.collated(session, table);
         let legacy = session.legacy_timestamps && matches!(kind, Kind::Timestamp(_));
         let mut column = Column {
             name: self.name.clone(),
@@ -82,10 +82,14 @@ impl ColumnSpec {
             formula: self.formula.clone(),
             volatile: self.volatile,
             uses_time_zone: self.uses_time_zone,
-            collation,
+            collation: collation.filter(|_| is_text),
             is_row_end: self.row_end,
             is_implicit: false,
+            labels: None,
         };
+        if !self.data_type.labels.is_empty() {
+            labels::define(session, &mut column, &charset, &self.data_type.labels);
+        }
         column.default = self.default.as_ref().and_then(|d| defaults::shown(session, &column, d));
         column
     }
@@ -104,8 +108,7 @@ impl ColumnSpec {
         let is_text = matches!(self.data_type.kind, Kind::Text { .. });
         let doubts = [
             self.doubt,
-            labels_differ
-                .then_some((Doubt::Columns, "has labels that the server may have converted")),
+            labels_differ.then_some((Doubt::Rows, "has labels that the server may have converted")),
             (is_text && charset.is_empty())
                 .then_some((Doubt::Columns, "has an unknown character set")),
             self.data_type.is_short_year.then_some((Doubt::Rows, "is a YEAR(2)")),

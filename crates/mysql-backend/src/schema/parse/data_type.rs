@@ -4,6 +4,7 @@ use super::Cursor;
 use super::literal;
 use crate::schema::charset::{self, BLOB_LENGTHS};
 use crate::schema::defaults::Literal;
+use crate::schema::labels::Written;
 use crate::schema::session::{Session, mode};
 use crate::schema::{Kind, TypeDetails};
 
@@ -19,7 +20,9 @@ pub struct DataType {
     pub charset: Option<String>,
     /// `TEXT(n)`: the type depends on the character set.
     sized: bool,
-    /// A label of ENUM or SET may be stored differently.
+    /// Of an ENUM or SET.
+    pub labels: Vec<Written>,
+    /// One of them may be stored differently.
     pub uncertain_labels: bool,
     /// `YEAR(2)`, which shows other values than it stores.
     pub is_short_year: bool,
@@ -60,11 +63,12 @@ pub fn data_type(sql: &mut Cursor<'_>, session: &Session) -> Option<DataType> {
         details: TypeDetails::default(),
         charset: None,
         sized: false,
+        labels: Vec::new(),
         uncertain_labels: false,
         is_short_year: false,
     };
     if name == "ENUM" || name == "SET" {
-        let labels = sql.tuple(|sql| label(sql, session, &mut parsed.uncertain_labels))?;
+        let labels = sql.tuple(|sql| label(sql, session, &mut parsed))?;
         parsed.kind = if name == "ENUM" { Kind::Enum(labels) } else { Kind::Set(labels) };
         return Some(parsed);
     }
@@ -137,18 +141,20 @@ fn type_name(sql: &mut Cursor<'_>, session: &Session) -> Option<String> {
     Some(synonym.to_owned())
 }
 
-fn label(sql: &mut Cursor<'_>, session: &Session, uncertain: &mut bool) -> Option<String> {
+fn label(sql: &mut Cursor<'_>, session: &Session, parsed: &mut DataType) -> Option<String> {
     let quoted = sql.clone().string();
-    let label = match literal::default(sql, session).literal {
-        Literal::Text(text) => text,
-        other => {
-            *uncertain = true;
-            match other {
-                Literal::Bytes { bytes, .. } => String::from_utf8_lossy(&bytes).into_owned(),
-                _ => quoted?,
-            }
-        }
+    let literal = literal::default(sql, session).literal;
+    parsed.uncertain_labels |= !matches!(literal, Literal::Text(_));
+    let written = match literal {
+        Literal::Text(text) => Written::Text(text),
+        Literal::Bytes { bytes, .. } => Written::Bytes(bytes),
+        _ => Written::Text(quoted?),
     };
+    let label = match &written {
+        Written::Text(text) => text.clone(),
+        Written::Bytes(bytes) => String::from_utf8_lossy(bytes).into_owned(),
+    };
+    parsed.labels.push(written);
     Some(if session.from_show_create { label } else { label.trim_end_matches(' ').to_owned() })
 }
 

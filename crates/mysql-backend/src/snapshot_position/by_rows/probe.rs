@@ -183,7 +183,7 @@ impl DeclaredColumns for Probes {
     }
 
     fn define(&self, logged: &changes::Table) -> Result<Option<Arc<Defined>>, String> {
-        Ok(self.of(logged).and_then(|probe| probe.definition.fit_without_labels(logged).ok()))
+        Ok(self.of(logged).and_then(|probe| probe.definition.fit(logged).ok()))
     }
 
     fn wants_rows(&self, database: &str, table: &str) -> bool {

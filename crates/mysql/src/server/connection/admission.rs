@@ -37,9 +37,15 @@ pub(super) fn admit_statement(sql: &[u8]) -> Result<(), Error> {
     let mut sql = Cursor::new(Lexer::logged(sql));
     while sql.begin_statement() {
         sql.skip_prefix();
+        // MariaDB's anonymous block. Each statement in it is checked like any other.
+        sql.eat("BEGIN NOT ATOMIC");
         let statement: Vec<Token<'_>> = sql.statement().collect();
         let only_reads = match &statement[..] {
             [] | [Token::Symbol(b'('), ..] => true,
+            [only] if only.is("END") => true,
+            [first, _, third, fourth, ..] if first.is("DECLARE") => {
+                third.is("TYPE") && fourth.is("OF")
+            }
             [first, second] if first.is("XA") => second.is("RECOVER"),
             [first, second, ..] if first.is("START") && !second.is("TRANSACTION") => false,
             [first, rest @ ..] if first.is_any(&["SET", "START"]) => {
@@ -75,6 +81,7 @@ mod tests {
             "SELECT @@GLOBAL.read_only, 'a;DROP TABLE t' FROM `;SET GLOBAL`;XA RECOVER",
             "SET SESSION lock_wait_timeout=1;",
             "SET STATEMENT lock_wait_timeout=0 FOR SELECT 1 FROM t",
+            "BEGIN NOT ATOMIC DECLARE v TYPE OF d.t.c DEFAULT 1;SELECT v;END",
         ] {
             assert!(admit_statement(sql.as_bytes()).is_ok(), "{sql}");
         }
@@ -90,6 +97,9 @@ mod tests {
             "SET STATEMENT sql_mode=SUBSTRING('' FROM 1 FOR (1)) FOR FLUSH TABLES",
             "XA ROLLBACK 'a'",
             "LOCK TABLES t READ",
+            "BEGIN NOT ATOMIC SET GLOBAL read_only=0;END",
+            "BEGIN NOT ATOMIC DECLARE v TYPE OF d.t.c;FLUSH TABLES;END",
+            "BEGIN NOT ATOMIC DECLARE EXIT HANDLER FOR SQLEXCEPTION FLUSH TABLES;SELECT 1;END",
             "ALTER USER u IDENTIFIED BY 'hunter2'",
         ] {
             let error = admit_statement(sql.as_bytes()).unwrap_err().to_string();

@@ -1,0 +1,80 @@
+//! Converts text to a character set as the servers do.
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+
+use plimsoll_mysql::changes::defined::Label;
+
+use super::charset;
+
+pub struct Encoding<'a> {
+    charset: &'a str,
+    /// For a legacy character set, and only if some text is not ASCII.
+    table: OnceCell<BTreeMap<char, Vec<Vec<u8>>>>,
+}
+
+impl<'a> Encoding<'a> {
+    pub fn new(charset: &'a str) -> Encoding<'a> {
+        Encoding { charset, table: OnceCell::new() }
+    }
+
+    /// `None` if a character has no code, or several.
+    pub fn bytes(&self, text: &str) -> Option<Vec<u8>> {
+        let mut bytes = Vec::new();
+        for letter in text.chars() {
+            let [code] = <[Vec<u8>; 1]>::try_from(self.codes(letter)).ok()?;
+            bytes.extend(code);
+        }
+        Some(bytes)
+    }
+
+    /// What is left of `text` in it. `None` if that is not certain.
+    pub fn keep(&self, text: &str, mariadb: bool) -> Option<String> {
+        // The legacy sets of several bytes map some characters one way. MariaDB's `utf8` can mean utf8mb4.
+        let replaces = charset::width(self.charset) == 1 && !self.charset.is_empty()
+            || self.charset == "ucs2"
+            || self.charset == "utf8mb3" && !mariadb;
+        let kept = |letter| match self.charset == "gb18030" || !self.codes(letter).is_empty() {
+            true => Some(letter),
+            false => replaces.then_some('?'),
+        };
+        text.chars().map(kept).collect()
+    }
+
+    fn codes(&self, letter: char) -> Vec<Vec<u8>> {
+        let mut buffer = [0; 2];
+        let units = letter.encode_utf16(&mut buffer).iter();
+        vec![match self.charset {
+            "utf8mb3" | "ucs2" if letter.len_utf16() > 1 => return Vec::new(),
+            "utf8mb4" | "utf8mb3" | "binary" => letter.to_string().into_bytes(),
+            "utf16" | "ucs2" => units.flat_map(|unit| unit.to_be_bytes()).collect(),
+            "utf16le" => units.flat_map(|unit| unit.to_le_bytes()).collect(),
+            "utf32" => u32::from(letter).to_be_bytes().to_vec(),
+            name if letter.is_ascii() && name != "swe7" => letter.to_string().into_bytes(),
+            name => {
+                let table = self.table.get_or_init(|| table(name));
+                return table.get(&letter).cloned().unwrap_or_default();
+            }
+        }]
+    }
+}
+
+/// The codes of each character, without those of four bytes.
+fn table(name: &str) -> BTreeMap<char, Vec<Vec<u8>>> {
+    let mut codes: Vec<Vec<u8>> = (0..=u8::MAX).map(|byte| vec![byte]).collect();
+    for first in (0x81..=0xfe).filter(|_| charset::width(name) > 1) {
+        codes.extend((0x40..=0xfe).map(|second| vec![first, second]));
+        if charset::width(name) == 3 {
+            codes.extend((0xa1..=0xfe).map(|second| vec![0x8f, first, second]));
+        }
+    }
+    let mut table: BTreeMap<char, Vec<Vec<u8>>> = BTreeMap::new();
+    for code in codes {
+        // This fails unless it is exactly one character.
+        let letter = Label::of(name, &code).text().and_then(|text| text.parse::<char>().ok());
+        if let Some(letter) = letter {
+            table.entry(letter).or_default().push(code);
+        }
+    }
+    table
+}

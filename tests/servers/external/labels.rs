@@ -1,0 +1,96 @@
+//! Values that only a table's definition explains, compared with SELECT.
+
+use super::commands::has;
+use super::job::Job;
+use super::server::{Kind, Server};
+use crate::support::postgres::{Role, Standalone, rows};
+use crate::support::{Context, Result, Signal, ensure};
+
+super::on_each_kind!(labels_and_late_ddl_give_what_select_does);
+
+/// SHOW CREATE TABLE prints each of these labels with `?`.
+const VOTES: &str = "CREATE DATABASE shop CHARACTER SET utf8mb4; CREATE TABLE shop.votes (id INT PRIMARY KEY, \
+    v ENUM('👍', '👎', 'not sure?', '🤷') CHARSET utf8mb4 COLLATE utf8mb4_bin, \
+    s SET('a', 'b', 'c', 'd', 'e', 'f', 'g', 'h', 'i?', '👍') CHARSET utf16) CHARSET latin1";
+
+/// What follows `CREATE TABLE t (id INT PRIMARY KEY`, and a value for the column `v`.
+const LATE: [(&str, &str); 7] = [
+    (", v ENUM('klein', 'groß')) CHARSET utf8; ALTER TABLE t CONVERT TO CHARSET utf8mb4", "2"),
+    (", v ENUM('klein', 'groß')); ALTER TABLE t CONVERT TO CHARSET latin1", "2"),
+    (", v SET('👍', '👎', 'a?') COLLATE utf8mb4_bin)", "6"),
+    (", v ENUM('男', '女') CHARSET gbk)", "2"),
+    (", v ENUM(x'e920') CHARSET latin1)", "1"),
+    ("); SET NAMES latin1; ALTER TABLE t ADD v ENUM('é')", "1"),
+    (", v ENUM('Ж', 'a') CHARSET latin1)", "1"),
+];
+/// MySQL 8 refuses it.
+const COLLATE_DEFAULT: (&str, &str) =
+    (") CHARSET latin1; ALTER TABLE t COLLATE = DEFAULT; ALTER TABLE t ADD v CHAR(9)", "'Zürich'");
+const MARIADB: [(&str, &str); 3] = [
+    (
+        ") WITH SYSTEM VERSIONING; SET system_versioning_alter_history = KEEP; ALTER TABLE t ADD v CHAR(1)",
+        "'ж'",
+    ),
+    (
+        ", v CHAR(1), UNIQUE h (id) USING HASH); ALTER IGNORE TABLE t ADD UNIQUE k (id) USING HASH",
+        "'ж'",
+    ),
+    (", v CHAR(1)); CREATE SEQUENCE numbers; DO NEXTVAL(numbers); DROP SEQUENCE numbers", "'ж'"),
+];
+
+async fn labels_and_late_ddl_give_what_select_does(kind: Kind) -> Result<()> {
+    let (server, postgres) = tokio::try_join!(Server::start(kind, 1, ""), Standalone::start(&[]))?;
+    server.run(VOTES).await?;
+    // It shows a label only in a row.
+    if kind == Kind::Mysql57 {
+        server.run("INSERT INTO shop.votes VALUES (1, 1, 256), (2, 2, 513), (3, 3, 0)").await?;
+    }
+    let (mut tail, mirror) =
+        (Job::tail("reader", server.port, "")?, Job::mirror(server.port, &postgres)?);
+    tail.says("following").await?;
+    let (reader, mut files) = (postgres.connect(Role::Reader).await?, Vec::new());
+    for (id, values) in [(4, "1, 0"), (5, "2, 257"), (6, "3, 770")] {
+        server.run(&format!("INSERT INTO shop.votes VALUES ({id}, {values})")).await?;
+        let query = format!("SELECT v, s FROM shop.votes WHERE id = {id}");
+        let selected = server.rows(&query).await?.concat();
+        let fed = [printed(&tail, id, "v").await?, printed(&tail, id, "s").await?].join("|");
+        ensure!(fed == selected, "the feed has {fed} for {selected}");
+        has(&postgres, &query, &[&selected]).await.with_context(|| mirror.said())?;
+        files.push(rows(&reader, "SELECT pg_relation_filenode('shop.votes')::text").await?);
+    }
+    ensure!(files.iter().all(|file| *file == files[0]), "a write caused a copy: {}", mirror.said());
+    drop(mirror);
+    late_ddl_is_followed(&server, &mut tail).await?;
+    server.only_read()
+}
+
+/// Each table is gone before the feed reads its DDL, so the server cannot be asked.
+async fn late_ddl_is_followed(server: &Server, tail: &mut Job) -> Result<()> {
+    tail.stop(Signal::Interrupt).await?;
+    let mut cases = LATE.to_vec();
+    cases.extend((server.kind != Kind::Mysql).then_some(COLLATE_DEFAULT));
+    cases.extend(MARIADB.into_iter().filter(|_| server.kind == Kind::Mariadb));
+    let mut expected = Vec::new();
+    for (id, (ddl, value)) in (100_u64..).zip(cases) {
+        server
+            .run(&format!("USE shop; SET sql_mode = ''; CREATE TABLE t (id INT PRIMARY KEY{ddl}"))
+            .await?;
+        server.run(&format!("INSERT INTO shop.t (id, v) VALUES ({id}, {value})")).await?;
+        expected.push((id, ddl, server.rows("SELECT v FROM shop.t").await?.concat()));
+        server.run("DROP TABLE shop.t").await?;
+    }
+    tail.start()?;
+    for (id, ddl, selected) in expected {
+        let fed = printed(tail, id, "v").await.context(ddl)?;
+        ensure!(fed == selected, "{ddl}: the feed has {fed} for {selected}");
+    }
+    Ok(())
+}
+
+/// Waits for the row, whose column must be text.
+async fn printed(tail: &Job, id: u64, column: &str) -> Result<String> {
+    tail.prints(id).await?;
+    let change = tail.changes()?.into_iter().find(|change| change["after"]["id"] == id);
+    let change = change.context("no change")?;
+    Ok(change["after"][column].as_str().with_context(|| change.to_string())?.to_owned())
+}
