@@ -153,6 +153,12 @@ fn apply(
         table.make_stale(Doubt::Rows, "a system-versioned table is changed");
         table.versioned = !clauses.drops_versioning;
         if table.versioned {
+            // The server then hides the dropped columns where they are.
+            let has_end =
+                |table: &Table| table.columns.iter().any(|it| it.is_row_end && !it.is_implicit);
+            if has_end(old) && !has_end(table) {
+                return Err("the columns of its period are dropped".to_owned());
+            }
             create::add_versioning(table);
         }
         return Ok(Vec::new());
