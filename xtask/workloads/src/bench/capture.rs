@@ -12,9 +12,8 @@ use mysql_async::prelude::Queryable;
 use super::report::{Aim, Report};
 use super::{Bench, ours};
 use crate::bench::load::data;
-use crate::bench::peers::native;
+use crate::bench::peers::{clients, native};
 use crate::cluster::{Cluster, Flavor, Server};
-use xtask::servers;
 
 const OURS: &str = "ours";
 const RATE: &str = "binlog read";
@@ -40,10 +39,7 @@ pub async fn run(bench: Bench, report: &mut Report) -> Result<()> {
     let (_, bytes) = native::binlog_end(bench.flavor, &source).await?;
     report.add("every side", "binlog", "MB", bytes as f64 / 1e6);
     report.add("every side", "transactions", "", transactions.iter().sum::<u64>() as f64);
-    let peer = match bench.flavor {
-        Flavor::Mariadb => "mariadb-binlog",
-        Flavor::Mysql => "mysqlbinlog",
-    };
+    let peer = clients::binlog(bench.flavor);
     for run in 1..=bench.runs {
         println!("run {run} of {}", bench.runs);
         our_run(bench, &cluster, bytes, report).await?;
@@ -102,21 +98,9 @@ async fn small_commits(bench: Bench, cluster: &Cluster, report: &mut Report) -> 
 
 /// The peer: the binlog's files as they are, into `folder`.
 async fn copy(flavor: Flavor, source: &Server, folder: &Path, bytes: u64) -> Result<Duration> {
-    let Server { host, port, user, password, .. } = source;
-    let mut command: tokio::process::Command = match flavor {
-        Flavor::Mariadb => std::process::Command::new("mariadb-binlog"),
-        Flavor::Mysql => servers::mysql_client("mysqlbinlog")?,
-    }
-    .into();
-    command.args(["--no-defaults", "--read-from-remote-server", "--raw", "--to-last-log"]);
-    match flavor {
-        Flavor::Mariadb => command.arg("--skip-ssl"),
-        // No side pays for encryption.
-        Flavor::Mysql => command.args(["--ssl-mode=DISABLED", "--get-server-public-key"]),
-    };
-    command.arg(format!("--host={host}")).arg(format!("--port={port}"));
-    command.arg(format!("--user={user}")).arg(format!("--password={password}"));
-    command.arg("--protocol=tcp").arg(format!("--result-file={}/", folder.display()));
+    let mut command = clients::command(flavor, clients::binlog(flavor), source)?;
+    command.args(["--read-from-remote-server", "--raw", "--to-last-log"]);
+    command.arg(format!("--result-file={}/", folder.display()));
     command.arg("binlog.000001").stdin(Stdio::null()).kill_on_drop(true);
 
     std::fs::create_dir(folder).with_context(|| format!("make {}", folder.display()))?;

@@ -17,8 +17,10 @@ mod commit;
 mod delays;
 mod external;
 mod failover;
+mod feed;
 mod header;
 mod host;
+mod job;
 mod lag;
 mod log;
 mod machine;
@@ -80,6 +82,8 @@ enum What {
     Postgres,
     /// An external source: `mirror` beside a cluster's PostgreSQL replica, and `tail --source` beside Debezium.
     External,
+    /// The change feed's rate, delay and snapshot; beside mariadb-binlog or mysqlbinlog, and the dump tool.
+    Feed,
     /// A PostgreSQL source: pgbench, failover, log size and memory; beside native quorum commit and Patroni.
     PostgresSource,
     /// Failover time, idle cost, inspection time and memory at one size and at ten times it.
@@ -124,6 +128,8 @@ pub struct Args {
     commit: commit::Options,
     #[command(flatten)]
     apply: apply::Options,
+    #[command(flatten)]
+    feed: feed::Options,
     #[command(flatten)]
     postgres_source: postgres_source::Options,
     #[command(flatten)]
@@ -179,6 +185,7 @@ pub fn run(args: &Args) -> Result<()> {
         !args.apply.are_given() || args.what == What::Apply,
         "--workload and --transactions are for `bench apply`"
     );
+    ensure!(!args.feed.are_given() || args.what == What::Feed, "--rows is for `bench feed`");
     ensure!(
         !args.targets || matches!(args.what, What::Reads | What::Router),
         "--targets is for `bench reads` and `bench router`"
@@ -255,6 +262,7 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
         What::Seed => "seed",
         What::Postgres => "postgres",
         What::External => "external",
+        What::Feed => "feed",
         What::PostgresSource => "postgres-source",
         What::Scale => "scale",
         What::Clusters => "clusters",
@@ -277,6 +285,7 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
         What::Seed => Box::pin(seed::run(bench, megabytes(2000, 20), &mut report)).await?,
         What::Postgres => Box::pin(postgres::run(bench, megabytes(400, 4), &mut report)).await?,
         What::External => Box::pin(external::run(bench, megabytes(200, 2), &mut report)).await?,
+        What::Feed => Box::pin(feed::run(bench, &args.feed, &mut report)).await?,
         What::PostgresSource => {
             let kills = args.kills.unwrap_or(bench.size(30, 2));
             let sizes = (kills, megabytes(2000, 20));

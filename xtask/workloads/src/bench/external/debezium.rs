@@ -5,8 +5,8 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use tokio::process::Command;
 
-use super::job::Job;
 use super::{PRIVILEGES, create_account};
+use crate::bench::job::Job;
 use crate::bench::load::sysbench::SCHEMA;
 use crate::cluster::{Cluster, Server};
 

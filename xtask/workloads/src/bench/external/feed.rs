@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use tokio::time::{sleep, timeout};
 
-use super::job::{Job, plimsoll};
+use crate::bench::job::{Job, plimsoll};
 use crate::bench::load::sysbench::SCHEMA;
 use crate::bench::report::Report;
 use crate::bench::side::CATCH_UP_MAX;
@@ -22,7 +22,7 @@ const SAVE_POSITION: Duration = Duration::from_secs(2);
 
 pub fn tail_job(cluster: &Cluster, reader: &Server) -> Job {
     let Server { user, host, port, .. } = reader;
-    let mut command = plimsoll(cluster, "tail", reader);
+    let mut command = plimsoll("tail", &cluster.home().join("tail"), reader);
     command.arg("--source").arg(format!("mysql://{user}@{host}:{port}/{SCHEMA}"));
     Job::new(cluster, "tail", command)
 }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use plimsoll_driver::ready::Postgres;
 
-use super::job::{Job, plimsoll};
 use super::{MIRROR, REPLICA};
+use crate::bench::job::{Job, plimsoll};
 use crate::bench::postgres::copy::{self, MEMORY, RATE};
 use crate::bench::postgres::stream::Backlog;
 use crate::bench::postgres::{self, AGENT, Expected, PEER};
@@ -23,7 +23,7 @@ pub async fn copy(
 ) -> Result<(Job, Postgres)> {
     postgres::empty(cluster, PEER).await?;
     let to = postgres::owner(cluster, PEER)?;
-    let mut command = plimsoll(cluster, "mirror", reader);
+    let mut command = plimsoll("mirror", &cluster.home().join("mirror"), reader);
     command.arg(format!("mysql://{}@{}:{}", reader.user, reader.host, reader.port));
     command.arg(format!("postgres://{}@{}:{}/{PEER}", to.user, to.host, to.port));
     command.env("PGPASSWORD", &to.password);

@@ -2,7 +2,6 @@
 
 mod debezium;
 mod feed;
-mod job;
 mod mirror;
 
 use std::path::Path;
@@ -20,7 +19,7 @@ const MIRROR: &str = "mirror";
 const REPLICA: &str = "a cluster's replica";
 const TAIL: &str = "tail --source";
 const DEBEZIUM: &str = "Debezium";
-const PRIVILEGES: &str = "SELECT, REPLICATION SLAVE, REPLICATION CLIENT";
+pub const PRIVILEGES: &str = "SELECT, REPLICATION SLAVE, REPLICATION CLIENT";
 
 /// Measures, with `megabytes` of rows for the copy.
 ///
@@ -108,7 +107,7 @@ async fn write_backlog(bench: Bench, cluster: &Cluster) -> Result<Backlog<'_>> {
 }
 
 /// Returns `source` with the new account's login.
-async fn create_account(source: &Server, user: &str, privileges: &str) -> Result<Server> {
+pub async fn create_account(source: &Server, user: &str, privileges: &str) -> Result<Server> {
     let password = "a-password";
     Cluster::run(source, &format!("CREATE USER {user} IDENTIFIED BY '{password}'")).await?;
     Cluster::run(source, &format!("GRANT {privileges} ON *.* TO {user}")).await?;

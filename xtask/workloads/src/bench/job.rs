@@ -1,7 +1,7 @@
 //! A process that reads the source, and resumes when it is started again.
 
 use std::fs::{self, File};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Instant;
 
@@ -17,40 +17,55 @@ use crate::cluster::{Cluster, Server, program};
 pub struct Job {
     command: Command,
     errors: PathBuf,
-    running: Option<(Child, Lines<BufReader<ChildStdout>>)>,
+    child: Option<Child>,
+    lines: Option<Lines<BufReader<ChildStdout>>>,
 }
 
 impl Job {
     pub fn new(cluster: &Cluster, name: &str, mut command: Command) -> Job {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
         end_with_this_thread(command.as_std_mut());
-        Job { command, errors: cluster.home().join(format!("{name}.err")), running: None }
+        let errors = cluster.home().join(format!("{name}.err"));
+        Job { command, errors, child: None, lines: None }
     }
 
     /// Returns the time just before the start.
     pub fn start(&mut self) -> Result<Instant> {
+        let (began, output) = self.spawn()?;
+        self.lines = Some(BufReader::with_capacity(64 << 10, output).lines());
+        Ok(began)
+    }
+
+    /// The same, but the caller reads the output, from a blocking pipe.
+    pub fn start_piped(&mut self) -> Result<(Instant, File)> {
+        let (began, output) = self.spawn()?;
+        Ok((began, output.into_owned_fd()?.into()))
+    }
+
+    fn spawn(&mut self) -> Result<(Instant, ChildStdout)> {
         self.command.stderr(File::create(&self.errors)?);
         let began = Instant::now();
         let mut child = self.command.spawn().context("start the source's reader")?;
         let output = child.stdout.take().context("no pipe")?;
-        self.running = Some((child, BufReader::with_capacity(64 << 10, output).lines()));
-        Ok(began)
+        self.child = Some(child);
+        Ok((began, output))
     }
 
     pub async fn stop(&mut self) -> Result<()> {
-        let (mut child, _output) = self.running.take().context("it was not started")?;
-        Ok(child.kill().await?)
+        self.child.take().context("it was not started")?.kill().await?;
+        self.lines = None;
+        Ok(())
     }
 
     pub fn check_running(&mut self) -> Result<()> {
-        let ended = self.running.as_mut().context("it was not started")?.0.try_wait()?;
+        let ended = self.child.as_mut().context("it was not started")?.try_wait()?;
         ensure!(ended.is_none(), "the process has exited: {}", self.errors());
         Ok(())
     }
 
     /// The next line of its standard output.
     pub async fn line(&mut self) -> Result<String> {
-        let line = self.running.as_mut().context("it was not started")?.1.next_line().await?;
+        let line = self.lines.as_mut().context("it was not started")?.next_line().await?;
         line.with_context(|| format!("the process has exited: {}", self.errors()))
     }
 
@@ -60,15 +75,15 @@ impl Job {
     }
 
     pub fn peak_memory(&self) -> Result<f64> {
-        let pid = self.running.as_ref().and_then(|(child, _)| child.id());
+        let pid = self.child.as_ref().and_then(Child::id);
         peak_memory(pid.context("it does not run")?)
     }
 }
 
 /// A `plimsoll` subcommand with its own state directory, and the password of `reader`.
-pub fn plimsoll(cluster: &Cluster, subcommand: &str, reader: &Server) -> Command {
+pub fn plimsoll(subcommand: &str, state: &Path, reader: &Server) -> Command {
     let mut command = Command::new(program());
-    command.args([subcommand, "--state-dir"]).arg(cluster.home().join(subcommand));
+    command.args([subcommand, "--state-dir"]).arg(state);
     command.env_clear().env("PLIMSOLL_PASSWORD", &reader.password);
     command
 }
