@@ -40,10 +40,10 @@ pub async fn run(bench: Bench, megabytes: u64, report: &mut Report) -> Result<()
     }
     report.hold(feed::FIRST_CHANGE, TAIL, Aim::AtMost(2.0))?;
     if jars.is_some() {
-        report.compare(feed::RATE, TAIL, DEBEZIUM, Aim::AtLeast(3.0))?;
+        report.compare(feed::RATE, TAIL, DEBEZIUM, Aim::AtLeast(20.0))?;
         report.compare(feed::RUNNING_RATE, TAIL, DEBEZIUM, Aim::None)?;
     }
-    report.hold(feed::MEMORY, TAIL, Aim::AtMost(128.0))
+    report.hold(feed::MEMORY, TAIL, Aim::AtMost(64.0))
 }
 
 async fn in_cluster(bench: Bench, rows: u64, report: &mut Report) -> Result<()> {
