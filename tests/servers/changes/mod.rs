@@ -13,6 +13,7 @@ mod random_columns;
 mod random_tables;
 mod resume;
 mod script;
+mod selected;
 mod snapshot;
 mod transactions;
 
@@ -82,7 +83,7 @@ async fn values_are_those_of_the_server(flavor: Flavor) -> Result<()> {
         run::written(&play, flavor, case).await.with_context(|| case.name.to_owned())?;
     }
     compare::caught_up(&play).await?;
-    let mut model = Model::default();
+    let mut model = Model::unconverted();
     for line in dumped(&play).await?.lines() {
         let taken = model.take(feed::parse(line)?);
         taken.with_context(|| line.chars().take(2000).collect::<String>())?;
@@ -94,7 +95,8 @@ async fn values_are_those_of_the_server(flavor: Flavor) -> Result<()> {
         let values = compared.with_context(|| format!("case {:?}", case.name))?;
         ensure!(values > 0, "case {:?}: nothing was compared", case.name);
     }
-    snapshot::has_rows_of(&model, &source, &[]).await?;
+    let unconverted = ["--convert-charsets=false", "--convert-types=false"];
+    snapshot::has_rows_of(&model, &source, &unconverted).await?;
     declared::types_agree(&source).await?;
     random_tables::compare(&source, flavor).await?;
     play.end().await
@@ -104,7 +106,7 @@ async fn values_are_those_of_the_server(flavor: Flavor) -> Result<()> {
 pub async fn dumped(play: &Playground) -> Result<String> {
     let log = play.dir().join("s1-agent").join("log");
     let done = Command::new(PLIMSOLL)
-        .args(["log", "dump", "--json", "--report-statements"])
+        .args(["log", "dump", "--json", "--report-statements", "--convert-charsets=false"])
         .arg(log)
         .output()
         .await?;

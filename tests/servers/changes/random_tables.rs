@@ -27,7 +27,7 @@ struct Table {
 /// Inserts, updates and deletes, and compares the feed with the server after each.
 pub async fn compare(source: &Server, flavor: Flavor) -> Result<()> {
     let choices = &mut Choices::new("random tables");
-    let mut feed = Feed::open(source, &["--convert-charsets"]).await?;
+    let mut feed = Feed::open(source, &[]).await?;
     let start = http::token(&source.agent.http).await?;
     let mut conn = sql::connect(source).await?;
     conn.query_drop("CREATE DATABASE random; USE random; SET sql_mode = ''").await?;
@@ -39,7 +39,7 @@ pub async fn compare(source: &Server, flavor: Flavor) -> Result<()> {
         run(&mut conn, table.create(choices, flavor)).await?;
         tables.push(table);
     }
-    let mut model = Model::converting_charsets();
+    let mut model = Model::default();
     for step in [Table::insert, Table::update, Table::delete] {
         for table in &tables {
             for statement in step(table, choices) {
@@ -50,12 +50,13 @@ pub async fn compare(source: &Server, flavor: Flavor) -> Result<()> {
         let values = model.compare(source, "random").await?;
         ensure!(values > TABLES * kinds.len() / 2, "only {values} values were compared");
     }
-    snapshot::has_rows_of(&model, source, &["--tables=random.*", "--convert-charsets"]).await?;
-    let (mut feed, mut model) = (Feed::after(source, &start, &[])?, Model::default());
+    snapshot::has_rows_of(&model, source, &["--tables=random.*"]).await?;
+    let flags = ["--tables=random.*", "--convert-charsets=false", "--convert-types=false"];
+    let (mut feed, mut model) = (Feed::after(source, &start, &flags[1..])?, Model::unconverted());
     for _step in 0..3 {
         feed.read().await?.into_iter().try_for_each(|line| model.take(line))?;
     }
-    snapshot::has_rows_of(&model, source, &["--tables=random.*"]).await?;
+    snapshot::has_rows_of(&model, source, &flags).await?;
     Ok(conn.disconnect().await?)
 }
 
