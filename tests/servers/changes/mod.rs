@@ -1,5 +1,6 @@
 //! The changes that the log holds, against what the servers say.
 
+mod cascade_line;
 mod cascades;
 mod charsets;
 mod consumers;

@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
+use super::cascade_line::{self, Tables, table_name};
 use super::selected::{self, Row};
 use crate::support::playground::Server;
 use crate::support::{Context, Result, bail, ensure, schema, sql};
@@ -13,10 +14,10 @@ static SCHEMA: LazyLock<Value> = LazyLock::new(|| {
     serde_json::from_str(include_str!("../../../schemas/change.schema.json")).expect("JSON")
 });
 
-/// Rows by `database.table`.
+/// A reader's copy of the tables.
 #[derive(Debug)]
 pub struct Model {
-    tables: HashMap<String, Vec<Row>>,
+    tables: Tables,
     keys: HashMap<String, Value>,
     pub created: usize,
     converts: bool,
@@ -57,6 +58,9 @@ impl Model {
             let statement = line["statement"].as_str().context("a statement")?;
             self.created += usize::from(statement.starts_with("CREATE TABLE"));
             return Ok(());
+        }
+        if line["op"] == "cascade" {
+            return cascade_line::apply(&mut self.tables, &line);
         }
         let table = table_name(&line["table"]);
         self.keys.insert(table.clone(), line["key"].clone());
@@ -111,12 +115,6 @@ impl Model {
         conn.disconnect().await?;
         Ok(values)
     }
-}
-
-/// `database.table`, of a line's `table`.
-pub fn table_name(table: &Value) -> String {
-    let part = |name: &str| table[name].as_str().unwrap_or_default();
-    format!("{}.{}", part("database"), part("name"))
 }
 
 /// Where the row of a before image is.
