@@ -1,20 +1,20 @@
 //! The changes that the log holds, against what the servers say.
 
-mod cascade_line;
+pub mod cascade_line;
 mod cascades;
 mod charsets;
 mod consumers;
 mod credentials;
 mod declared;
-mod feed;
+pub mod feed;
 mod filters;
-mod model;
+pub mod model;
 mod positions;
-mod random_columns;
-mod random_tables;
+pub mod random_columns;
+pub mod random_tables;
 mod resume;
 mod script;
-mod selected;
+pub mod selected;
 mod snapshot;
 mod transactions;
 

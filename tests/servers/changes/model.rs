@@ -44,6 +44,11 @@ impl Model {
         self.tables.get(table).map(Vec::as_slice).unwrap_or_default()
     }
 
+    /// Replaces the copy of a table.
+    pub fn set_rows(&mut self, table: &str, rows: Vec<Row>) {
+        self.tables.insert(table.to_owned(), rows);
+    }
+
     /// Takes one line of a feed.
     pub fn take(&mut self, line: Value) -> Result<()> {
         if line.get("kind").is_some() {

@@ -3,11 +3,20 @@
 use crate::support::Flavor;
 use crate::support::random::Choices;
 
-/// A character set, and some of its characters.
+/// A character set, its collations, and some of its characters.
 #[derive(Clone)]
 pub struct Charset {
     pub name: String,
+    pub collations: Vec<String>,
     pub letters: Vec<char>,
+}
+
+impl Charset {
+    /// Its clause for a column or a table, often with a collation.
+    pub fn clause(&self, choices: &mut Choices) -> String {
+        let collate = format!(" COLLATE {}", choices.one_of(&self.collations));
+        format!("CHARACTER SET {}{}", self.name, choices.one_of(&["", collate.as_str()]))
+    }
 }
 
 /// A column type, or a flavor of them.
@@ -32,6 +41,19 @@ pub enum Kind {
     Uuid,
     Inet(&'static str),
     Generated(&'static str),
+}
+
+impl Kind {
+    /// Whether `information_schema` calls it `name`, in upper case.
+    fn is_named(self, name: &str) -> bool {
+        use Kind::*;
+        match self {
+            Integer(own, _) | Text(own, _) | Bytes(own, _) => own == name,
+            Float(own) | DateTime(own) | Labels(own) | Inet(own) => own == name,
+            Compressed(_) | Generated(_) => false,
+            _ => format!("{self:?}").to_uppercase() == name,
+        }
+    }
 }
 
 /// Every kind that the server has.
@@ -60,6 +82,7 @@ pub fn kinds(flavor: Flavor, version: (u32, u32)) -> Vec<Kind> {
 pub struct Column {
     pub kind: Kind,
     pub definition: String,
+    pub is_nullable: bool,
     letters: Vec<char>,
     /// Its length, precision or number of labels.
     size: u64,
@@ -80,7 +103,7 @@ impl Column {
         let size = choices.one_of(&[least, most, any, any]);
         let scale = choices.pick(0..size.min(30) + 1);
         let sign = choices.one_of(&["", "", " UNSIGNED", " ZEROFILL"]);
-        let set = format!("CHARACTER SET {}", charset.name);
+        let set = charset.clause(choices);
         let definition = match kind {
             Kind::Integer(name, _) | Kind::Float(name) => format!("{name}{sign}"),
             Kind::Decimal => format!("DECIMAL({size},{scale}){sign}"),
@@ -91,11 +114,7 @@ impl Column {
             Kind::Bytes(name, 0) | Kind::Inet(name) => name.to_owned(),
             Kind::Bytes(name, _) => format!("{name}({size})"),
             Kind::Compressed(name) => format!("{name} COMPRESSED {set}"),
-            Kind::Labels(name) => {
-                let letters = charset.letters.iter().filter(|letter| letter.is_alphabetic());
-                let labels = (0..size).zip(letters.cycle()).map(|(n, one)| format!("'{one}{n}'"));
-                format!("{name}({}) {set}", labels.collect::<Vec<_>>().join(","))
-            }
+            Kind::Labels(name) => format!("{name}({}) {set}", labels(choices, size, charset)),
             Kind::Generated(how) => match choices.pick(0..3) {
                 0 => format!("INT AS (-id) {how}"),
                 1 => format!("INT UNSIGNED AS (id + 4000000000) {how}"),
@@ -105,12 +124,50 @@ impl Column {
                 format!("{kind:?}")
             }
         };
-        Column { kind, definition, letters: charset.letters.clone(), size, scale }
+        Column {
+            kind,
+            definition,
+            is_nullable: true,
+            letters: charset.letters.clone(),
+            size,
+            scale,
+        }
+    }
+
+    /// A column with this `column_type` and `extra` in `information_schema`, if it is of one of the `kinds`.
+    pub fn existing(
+        definition: &str,
+        extra: &str,
+        kinds: &[Kind],
+        charset: Option<&Charset>,
+    ) -> Option<Column> {
+        let name = definition.split(['(', ' ']).next()?.to_uppercase();
+        let kind = match name.as_str() {
+            _ if extra.contains(" GENERATED") => Kind::Generated(""),
+            // In MariaDB it may have a check for JSON.
+            "LONGTEXT" => Kind::Json,
+            _ => *kinds.iter().find(|kind| kind.is_named(&name))?,
+        };
+        let numbers = definition.split(|one: char| !one.is_ascii_digit());
+        let mut numbers = numbers.filter_map(|digits| digits.parse::<u64>().ok());
+        let (size, scale) = match kind {
+            Kind::Labels(_) => (definition.split("','").count() as u64, 0),
+            _ => (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0)),
+        };
+        let letters = charset.map(|charset| charset.letters.clone()).unwrap_or_default();
+        Some(Column {
+            kind,
+            definition: definition.to_owned(),
+            is_nullable: true,
+            letters,
+            size,
+            scale,
+        })
     }
 
     /// An SQL expression.
     pub fn value(&self, choices: &mut Choices) -> String {
-        if !matches!(self.kind, Kind::Generated(_)) && choices.pick(0..8) == 0 {
+        if self.is_nullable && !matches!(self.kind, Kind::Generated(_)) && choices.pick(0..8) == 0 {
             return "NULL".to_owned();
         }
         let sign = choices.one_of(&["", "-"]);
@@ -156,6 +213,18 @@ impl Column {
             Kind::Generated(_) => "DEFAULT".to_owned(),
         }
     }
+}
+
+/// The list of an ENUM or SET. Some have labels that the catalog shows alike, with a question mark.
+fn labels(choices: &mut Choices, count: u64, charset: &Charset) -> String {
+    let letters: Vec<char> = match choices.pick(0..2) {
+        0 => charset.letters.iter().copied().filter(|letter| letter.is_alphabetic()).collect(),
+        _ if charset.letters.contains(&'🚢') => vec!['👍', '👎', '?'],
+        _ => vec!['?'],
+    };
+    let per_number = if letters.contains(&'?') { letters.len() as u64 } else { 1 };
+    let labels = (0..count).zip(letters.iter().cycle());
+    labels.map(|(n, one)| format!("'{one}{}'", n / per_number)).collect::<Vec<_>>().join(",")
 }
 
 /// Up to `most`, and often at an end.

@@ -19,9 +19,10 @@ const ROWS: u64 = 6;
 /// Every character set has some of these.
 const LETTERS: &str = "aZ '\"\0\néÅßčőłğāЖяґαΩאبกაԱあｱ表中國한€🚢";
 
-struct Table {
-    name: String,
-    columns: Vec<Column>,
+pub struct Table {
+    pub name: String,
+    /// With their names. The key `id` is not among them.
+    pub columns: Vec<(String, Column)>,
 }
 
 /// Inserts, updates and deletes, and compares the feed with the server after each.
@@ -31,12 +32,12 @@ pub async fn compare(source: &Server, flavor: Flavor) -> Result<()> {
     let start = http::token(&source.agent.http).await?;
     let mut conn = sql::connect(source).await?;
     conn.query_drop("CREATE DATABASE random; USE random; SET sql_mode = ''").await?;
-    let (kinds, charsets) =
-        (kinds(flavor, sql::version(source).await?), charsets(&mut conn).await?);
+    let version = sql::version(source).await?;
+    let (kinds, charsets) = (kinds(flavor, version), charsets(&mut conn).await?);
     let mut tables = Vec::new();
     for number in 0..TABLES {
         let table = Table::new(choices, number, &kinds, &charsets);
-        run(&mut conn, table.create(choices, flavor)).await?;
+        run(&mut conn, table.create(choices, flavor, version)).await?;
         tables.push(table);
     }
     let mut model = Model::default();
@@ -64,7 +65,7 @@ async fn run(conn: &mut Conn, statement: String) -> Result<()> {
     conn.query_drop(&statement).await.context(statement)
 }
 
-async fn charsets(conn: &mut Conn) -> Result<Vec<Charset>> {
+pub async fn charsets(conn: &mut Conn) -> Result<Vec<Charset>> {
     let query = "SELECT character_set_name FROM information_schema.character_sets \
                  WHERE character_set_name <> 'binary' ORDER BY 1";
     let mut all = Vec::new();
@@ -72,7 +73,12 @@ async fn charsets(conn: &mut Conn) -> Result<Vec<Charset>> {
         let stored = format!("CONVERT(_utf8mb4 X'{}' USING {name})", hex::encode(LETTERS));
         let kept = conn.query_first(format!("SELECT CONVERT({stored} USING utf8mb4)")).await?;
         let kept: String = kept.context("no row")?;
-        all.push(Charset { name, letters: kept.chars().filter(|&one| one != '?').collect() });
+        let letters = kept.chars().filter(|&one| one != '?').collect();
+        let collations = format!(
+            "SELECT collation_name FROM information_schema.collation_character_set_applicability \
+             WHERE character_set_name = '{name}' ORDER BY 1"
+        );
+        all.push(Charset { name, collations: conn.query(collations).await?, letters });
     }
     Ok(all)
 }
@@ -80,25 +86,35 @@ async fn charsets(conn: &mut Conn) -> Result<Vec<Charset>> {
 impl Table {
     /// Every second table has all kinds. A table map encodes character sets in one way if most columns
     /// share one, and in another if they do not.
-    fn new(choices: &mut Choices, number: usize, kinds: &[Kind], charsets: &[Charset]) -> Table {
+    pub fn new(
+        choices: &mut Choices,
+        number: usize,
+        kinds: &[Kind],
+        charsets: &[Charset],
+    ) -> Table {
         let mut kinds = kinds.to_vec();
         kinds.sort_by_cached_key(|_| choices.pick(0..u64::MAX));
         if number % 2 == 1 {
             kinds.truncate(choices.pick(1..12) as usize);
         }
         let (usual, variety) = (choices.one_of(charsets), choices.one_of(&[1, 6]));
-        let column = |kind| {
+        let column = |(index, kind): (usize, Kind)| {
             let other = (choices.pick(0..variety) == 0).then(|| choices.one_of(charsets));
-            Column::new(choices, kind, other.as_ref().unwrap_or(&usual))
+            (format!("c{index}"), Column::new(choices, kind, other.as_ref().unwrap_or(&usual)))
         };
-        Table { name: format!("t{number}"), columns: kinds.into_iter().map(column).collect() }
+        Table {
+            name: format!("t{number}"),
+            columns: kinds.into_iter().enumerate().map(column).collect(),
+        }
     }
 
-    fn create(&self, choices: &mut Choices, flavor: Flavor) -> String {
+    pub fn create(&self, choices: &mut Choices, flavor: Flavor, version: (u32, u32)) -> String {
+        let hides_columns = version >= (8, 0);
         let mut parts = Vec::new();
-        for (index, column) in self.columns.iter().enumerate() {
-            let visibility = choices.one_of(&["", "", "", " INVISIBLE"]);
-            parts.push(format!("c{index} {}{visibility}", column.definition));
+        for (name, column) in &self.columns {
+            let visibility =
+                if hides_columns && choices.pick(0..4) == 0 { " INVISIBLE" } else { "" };
+            parts.push(format!("{name} {}{visibility}", column.definition));
         }
         let place = choices.pick(0..parts.len() as u64 + 1) as usize;
         parts.insert(place, "id INT PRIMARY KEY".to_owned());
@@ -108,7 +124,7 @@ impl Table {
         }
         let engine = choices.one_of(&["InnoDB", "InnoDB", "MyISAM"]);
         // Either index adds a column that SELECT cannot see.
-        if engine == "InnoDB" && choices.pick(0..3) > 0 {
+        if hides_columns && engine == "InnoDB" && choices.pick(0..3) > 0 {
             parts.push(match flavor {
                 Flavor::Mariadb => "long_key TEXT, UNIQUE (id, long_key)".to_owned(),
                 Flavor::Mysql => "KEY ((id * 2)), KEY ((CONCAT('a', id)))".to_owned(),
@@ -118,28 +134,28 @@ impl Table {
     }
 
     fn assignments(&self, choices: &mut Choices) -> String {
-        let columns = self.columns.iter().enumerate();
-        columns.map(|(index, column)| format!(", c{index} = {}", column.value(choices))).collect()
+        let columns = self.columns.iter();
+        columns.map(|(name, column)| format!(", {name} = {}", column.value(choices))).collect()
     }
 
-    fn insert(&self, choices: &mut Choices) -> Vec<String> {
+    pub fn insert(&self, choices: &mut Choices) -> Vec<String> {
         let name = &self.name;
         let row = |id| format!("INSERT INTO {name} SET id = {id}{}", self.assignments(choices));
         (0..ROWS).map(row).collect()
     }
 
-    fn update(&self, choices: &mut Choices) -> Vec<String> {
+    pub fn update(&self, choices: &mut Choices) -> Vec<String> {
         let name = &self.name;
         let rows = |rest| {
             format!(
-                "UPDATE {name} SET id = id + 30{} WHERE id % 3 = {rest}",
+                "UPDATE {name} SET id = id + 30{} WHERE id % 3 = {rest} ORDER BY id DESC",
                 self.assignments(choices)
             )
         };
         (0..3).map(rows).collect()
     }
 
-    fn delete(&self, choices: &mut Choices) -> Vec<String> {
+    pub fn delete(&self, choices: &mut Choices) -> Vec<String> {
         vec![format!("DELETE FROM {} WHERE id % 2 = {}", self.name, choices.pick(0..2))]
     }
 }

@@ -66,10 +66,16 @@ impl Job {
 
     /// Fails if it had ended by itself.
     pub async fn stop(&mut self, signal: Signal) -> Result<()> {
-        let process = self.process.as_mut().context("not started")?;
-        ensure!(process.try_wait()?.is_none(), "it has ended: {}", self.said());
-        plimsoll_driver::send(process.id(), signal)?;
+        plimsoll_driver::send(self.running()?, signal)?;
         self.ended().await.map(drop)
+    }
+
+    /// Its process ID. Fails if it has ended.
+    pub fn running(&mut self) -> Result<u32> {
+        let process = self.process.as_mut().context("not started")?;
+        let (pid, ended) = (process.id(), process.try_wait()?);
+        ensure!(ended.is_none(), "it has ended: {}", self.said());
+        Ok(pid)
     }
 
     /// Waits until it fails with these words.
@@ -99,17 +105,22 @@ impl Job {
     }
 
     /// The complete lines of all runs.
-    pub fn changes(&self) -> Result<Vec<Value>> {
-        let mut changes = Vec::new();
+    pub fn lines(&self) -> Result<Vec<String>> {
+        let mut lines = Vec::new();
         for run in 1..=self.runs {
             let printed = fs::read(self.file("out", run))?;
             for line in printed.split_inclusive(|byte| *byte == b'\n') {
                 if line.ends_with(b"\n") {
-                    changes.push(serde_json::from_slice(line)?);
+                    lines.push(str::from_utf8(line)?.to_owned());
                 }
             }
         }
-        Ok(changes)
+        Ok(lines)
+    }
+
+    /// The same, parsed.
+    pub fn changes(&self) -> Result<Vec<Value>> {
+        self.lines()?.iter().map(|line| Ok(serde_json::from_str(line)?)).collect()
     }
 
     /// Waits for a change whose new row has this `id`.

@@ -5,6 +5,7 @@ mod commands;
 mod cutover;
 mod labels;
 mod failovers;
+mod generated;
 mod job;
 mod least;
 mod pooler;

@@ -2,7 +2,7 @@
 
 mod oracle;
 mod partitions;
-mod random;
+pub mod random;
 mod script;
 
 use crate::support::{Flavor, Playground, Result, environment, on_both_flavors, sql};

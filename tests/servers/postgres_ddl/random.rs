@@ -31,10 +31,28 @@ const COLUMNS: &[&str] = &["a", "b", "c", "d", "e", "f"];
 const KEY_NAMES: &[&str] = &["k", "l", "m", "a", "b", "a_2"];
 const ACTIONS: &[&str] = &["", "ON DELETE CASCADE", "ON UPDATE CASCADE", "ON DELETE SET NULL"];
 
-struct Random(StdRng);
+pub struct Random(StdRng);
+
+/// What a statement may name.
+#[derive(Default)]
+pub struct Names<'a> {
+    pub table: &'a str,
+    pub columns: Vec<&'a str>,
+    pub indexes: Vec<&'a str>,
+    pub foreign_keys: Vec<&'a str>,
+}
+
+fn names(table: &Table) -> Names<'_> {
+    Names {
+        table: &table.name.name,
+        columns: table.columns.iter().map(|column| &*column.name).collect(),
+        indexes: table.indexes.iter().map(|index| &*index.name).collect(),
+        foreign_keys: table.foreign_keys.iter().map(|key| &*key.name).collect(),
+    }
+}
 
 pub async fn run(oracle: &mut Oracle, seed: u64, count: usize) -> Result<()> {
-    let (mut random, mut followed) = (Random(StdRng::seed_from_u64(seed)), 0);
+    let (mut random, mut followed) = (Random::new(seed), 0);
     for step in 0..count {
         // Rounds on keys need integer columns and no rows.
         let keys = step / 30 % 2 == 1;
@@ -50,7 +68,7 @@ pub async fn run(oracle: &mut Oracle, seed: u64, count: usize) -> Result<()> {
         let tables: Vec<_> =
             oracle.schema.tables.values().filter(|one| one.name.name != "p").collect();
         let Some(table) = tables.get(random.below(tables.len())) else { continue };
-        let sql = random.statement(table, keys);
+        let sql = random.statement(&names(table), keys);
         let result = oracle.run(&sql).await?;
         followed += usize::from(result.error.is_none() && result.stale.is_empty());
     }
@@ -60,6 +78,10 @@ pub async fn run(oracle: &mut Oracle, seed: u64, count: usize) -> Result<()> {
 }
 
 impl Random {
+    pub fn new(seed: u64) -> Random {
+        Random(StdRng::seed_from_u64(seed))
+    }
+
     fn below(&mut self, bound: usize) -> usize {
         self.0.random_range(0..bound.max(1))
     }
@@ -136,32 +158,32 @@ impl Random {
         }
     }
 
-    fn statement(&mut self, table: &Table, keys: bool) -> String {
-        let (name, other) = (&table.name.name, self.of(TABLES));
+    /// With `keys` it changes keys, and otherwise columns.
+    pub fn statement(&mut self, names: &Names<'_>, keys: bool) -> String {
+        let (name, other) = (names.table, self.of(TABLES));
         match self.below(if keys { 12 } else { 60 }) {
             0 => format!("RENAME TABLE {name} TO {other}"),
             1 => format!("RENAME TABLE {name} TO x, {other} TO {name}, x TO {other}"),
             2 => format!("CREATE TABLE IF NOT EXISTS {other} LIKE {name}"),
             _ => {
                 let count = 1 + self.below(5) / 3 + self.below(8) / 7;
-                let clauses: Vec<_> = (0..count).map(|_| self.clause(table, keys)).collect();
+                let clauses: Vec<_> = (0..count).map(|_| self.clause(names, keys)).collect();
                 let algorithm = self.of(&["", "", ", ALGORITHM=COPY"]);
                 format!("ALTER TABLE {name} {}{algorithm}", clauses.join(", "))
             }
         }
     }
 
-    fn clause(&mut self, table: &Table, keys: bool) -> String {
-        let columns: Vec<&str> = table.columns.iter().map(|column| &*column.name).collect();
-        let indexes: Vec<&str> = table.indexes.iter().map(|index| &*index.name).collect();
-        let foreign: Vec<&str> = table.foreign_keys.iter().map(|key| &*key.name).collect();
+    fn clause(&mut self, names: &Names<'_>, keys: bool) -> String {
+        let (columns, indexes, foreign) =
+            (&names.columns[..], &names.indexes[..], &names.foreign_keys[..]);
         let free: Vec<&str> =
             COLUMNS.iter().copied().filter(|name| !columns.contains(name)).collect();
-        let (old, index) = (self.of(&columns), self.of(&indexes));
+        let (old, index) = (self.of(columns), self.of(indexes));
         let new = if self.below(6) == 0 { self.of(COLUMNS) } else { self.of(&free) };
         let place = match self.below(6) {
             0 => "FIRST".to_owned(),
-            1 => format!("AFTER {}", self.of(&columns)),
+            1 => format!("AFTER {}", self.of(columns)),
             _ => String::new(),
         };
         match (keys, self.below(16)) {
@@ -172,11 +194,11 @@ impl Random {
             }
             (true, 3) => format!("CHANGE {old} {new} INT {place}"),
             (true, 4 | 5) => format!("DROP INDEX `{index}`"),
-            (true, 6) => format!("DROP FOREIGN KEY {}", self.of(&foreign)),
+            (true, 6) => format!("DROP FOREIGN KEY {}", self.of(foreign)),
             (true, 7) => format!("DROP CONSTRAINT `{}`", self.of(&[indexes, foreign].concat())),
             (true, 8) => format!("RENAME INDEX `{index}` TO {}", self.of(KEY_NAMES)),
             (true, 9) => format!("RENAME TO {}", self.of(TABLES)),
-            (true, _) => format!("ADD {}", self.key(&columns)),
+            (true, _) => format!("ADD {}", self.key(columns)),
             (_, 2) => format!("DROP {old}"),
             (_, 3..=6) => format!("ADD {new} {} {place}", self.definition(new)),
             (_, 7) => format!("CHANGE {old} {new} {} {place}", self.definition(old)),

@@ -34,7 +34,7 @@ pub struct Args {
     /// on the flavor run on MariaDB only.
     #[arg(long, value_enum, conflicts_with = "quick")]
     server: Option<Flavor>,
-    /// Also run the event coverage, failover, detach and attach tests on every supported server version.
+    /// Also run the event coverage, generated feed, failover, detach and attach tests on every supported server version.
     /// Without this, each version gets one short test.
     #[arg(long, conflicts_with_all = ["quick", "areas", "server"])]
     all_versions: bool,
@@ -47,7 +47,7 @@ pub struct Args {
 }
 
 /// The tests that depend most on the server's version.
-const ON_ALL_VERSIONS: &str = "coverage|failover|operations::native";
+const ON_ALL_VERSIONS: &str = "coverage|external::generated|failover|operations::native";
 
 /// Runs every stage, and prints how long each took.
 ///
