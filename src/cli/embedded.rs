@@ -30,6 +30,8 @@ const POLL: Duration = Duration::from_millis(200);
 const ALARM_AFTER: Duration = Duration::from_secs(2);
 /// After these, the source can never send the log's next transaction. Another server may still catch up.
 const FINAL: [Code; 3] = [Code::BINLOG_PURGED, Code::BINLOG_POSITION, Code::LOST_ITS_TAIL];
+/// A full disk causes these too. They are about a cluster's quorum.
+const OF_FULL_DISK: [Code; 2] = [Code::OWN_LOG_ASIDE, Code::QUORUM_LACKS];
 
 /// The options that both commands share.
 #[derive(Debug, Clone, clap::Args)]
@@ -142,7 +144,11 @@ impl Embedded {
     }
 
     fn show_alarms(&mut self, status: &Status) {
-        let now: Vec<&Coded> = status.members.iter().flat_map(|member| &member.alarms).collect();
+        let mut now: Vec<&Coded> =
+            status.members.iter().flat_map(|member| &member.alarms).collect();
+        if now.iter().any(|alarm| alarm.code == Code::DISK_FULL) {
+            now.retain(|alarm| !OF_FULL_DISK.contains(&alarm.code));
+        }
         self.alarms.retain(|(alarm, unshown)| {
             let lasts = now.iter().any(|one| one.code == alarm.code);
             if !lasts && unshown.is_none() {

@@ -2,11 +2,12 @@
 
 use std::fs::{DirBuilder, File};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use plimsoll_node::config::{Config, Encryption, Secret};
+use plimsoll_node::config::{Config, Encryption, Secret, Spool};
+use tokio::sync::watch;
 
 use super::Source;
 use crate::setup::host::address::Address;
@@ -26,6 +27,9 @@ const ADDRESS: &str = "address";
 /// Two for each of the source's agent, the coordinator and the target's agent.
 const PORTS: u16 = 6;
 const PASSWORD_KEY: &str = "password_env = \"PLIMSOLL_PASSWORD\"\n";
+/// A quarter of the available space stays free, within these bounds. The least has room for a new segment in each of
+/// two logs.
+const LEAVE_FREE: (u64, u64) = (24 << 20, 256 << 20);
 
 pub(crate) struct StateDir {
     pub path: PathBuf,
@@ -144,14 +148,28 @@ impl StateDir {
             self.port(3),
         );
         configs.push(write(&self.layout, &text, &source.connection.password)?);
+        let spool = self.spool(target.is_some());
+        for agent in configs.iter_mut().filter_map(|config| config.agent.as_mut()) {
+            agent.spool = Some(spool.clone());
+        }
         Ok(configs)
     }
 
-    /// `offset` is that of its first port.
+    fn spool(&self, has_target: bool) -> Spool {
+        let available = wal::free_bytes(&self.path).unwrap_or(0).saturating_add(size(&self.path));
+        Spool {
+            directory: self.path.clone(),
+            leave_free: (available / 4).clamp(LEAVE_FREE.0, LEAVE_FREE.1),
+            applier_needs: has_target.then(|| watch::Sender::new(None)),
+        }
+    }
+
+    /// `offset` is that of its first port. The limits on the log apply only while no position is stored.
     fn agent(&self, name: &str, layout: &Layout, offset: u16) -> String {
         format!(
             "# Written at each start of plimsoll tail --source or plimsoll mirror.\n\n{}\n\
              [agent]\nname = \"{name}\"\ndata_dir = {}\nlisten = {}\nhttp = {}\ncoordinators = [{}]\n\
+             segment = \"8MiB\"\nrecompress_after = \"never\"\n\
              keep_age = \"1h\"\nkeep_bytes = \"1GiB\"\nkeep_free = \"never\"\n",
             // It listens only on loopback.
             config_text::cluster_tables("plimsoll", &Keys::new(Encryption::Off)),
@@ -167,6 +185,16 @@ impl StateDir {
             &SocketAddr::new(self.first.ip(), self.first.port().saturating_add(offset)).to_string(),
         )
     }
+}
+
+/// The disk space that the files below `directory` take, as far as they can be read.
+fn size(directory: &Path) -> u64 {
+    let entries = directory.read_dir().into_iter().flatten().flatten();
+    let of_entry = |entry: std::fs::DirEntry| match entry.metadata() {
+        Ok(found) if found.is_dir() => size(&entry.path()),
+        found => found.map_or(0, |file| file.blocks() * 512),
+    };
+    entries.map(of_entry).sum()
 }
 
 fn write(layout: &Layout, text: &str, password: &Secret) -> anyhow::Result<Config> {

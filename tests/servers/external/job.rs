@@ -13,11 +13,14 @@ use crate::support::environment::server_directory;
 use crate::support::operator::SOON;
 use crate::support::playground::PLIMSOLL;
 use crate::support::postgres::Standalone;
+use crate::support::privileges::require_mounts;
 use crate::support::{Context, Result, Signal, ensure, wait};
 
 pub struct Job {
     pub arguments: Vec<String>,
     home: TempDir,
+    /// The size of a tmpfs that each run gets for its state.
+    disk: Option<&'static str>,
     runs: usize,
     process: Option<Child>,
 }
@@ -38,16 +41,32 @@ impl Job {
         Job::in_home(line, server_directory()?)
     }
 
+    /// With its state on a file system of this size.
+    pub fn on_disk(line: &str, size: &'static str) -> Result<Job> {
+        require_mounts()?;
+        Job::with(line, server_directory()?, Some(size))
+    }
+
     pub fn in_home(line: &str, home: TempDir) -> Result<Job> {
+        Job::with(line, home, None)
+    }
+
+    fn with(line: &str, home: TempDir, disk: Option<&'static str>) -> Result<Job> {
         let arguments = line.split_whitespace().map(str::to_owned).collect();
-        let mut job = Job { arguments, home, runs: 0, process: None };
+        let mut job = Job { arguments, home, disk, runs: 0, process: None };
         job.start()?;
         Ok(job)
     }
 
     pub fn start(&mut self) -> Result<()> {
         self.runs += 1;
-        let mut command = Command::new(PLIMSOLL);
+        let mut command = Command::new(if self.disk.is_some() { "unshare" } else { PLIMSOLL });
+        if let Some(size) = self.disk {
+            let script = format!(
+                "mkdir -p ~/.local && mount -t tmpfs -o size={size} none ~/.local && exec \"$0\" \"$@\""
+            );
+            command.args(["--mount", "sh", "-c", &script, PLIMSOLL]);
+        }
         command.args(&self.arguments).env_clear().env("HOME", self.home.path());
         command.envs([("PLIMSOLL_PASSWORD", PASSWORD), ("PGPASSWORD", Standalone::PASSWORD)]);
         command.envs(std::env::var_os("PLIMSOLL_LOG").map(|filter| ("PLIMSOLL_LOG", filter)));
@@ -131,6 +150,12 @@ impl Job {
             Ok(())
         })
         .await
+    }
+
+    /// The default state directory.
+    pub fn state(&self) -> Result<PathBuf> {
+        let mut all = fs::read_dir(self.home.path().join(".local/state/plimsoll"))?;
+        Ok(all.next().context("no state directory")??.path())
     }
 
     fn file(&self, stream: &str, run: usize) -> PathBuf {

@@ -11,6 +11,7 @@ mod least;
 mod pooler;
 mod released;
 mod server;
+mod small_disk;
 mod urls;
 mod workload;
 

@@ -25,7 +25,7 @@ const PRIVILEGES: [(&str, &[&str], &str); 4] = [
     (
         "mount a file system",
         &["--mount", "mount", "-t", "tmpfs", "none", "/mnt"],
-        "servers::(storage::(all_disks_)?full::|seed::binlog_room::|durability::power_loss::|chaos::dns::)",
+        "servers::(storage::(all_disks_)?full::|seed::binlog_room::|durability::power_loss::|chaos::dns::|external::small_disk::)",
     ),
     (
         "make network namespaces",

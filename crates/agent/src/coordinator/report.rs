@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use plimsoll_node::config::Spool;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::poll;
 use plimsoll_replication::report::{Applying, Commits, LongTransaction, Mark, MemberRole, Report};
@@ -65,6 +66,7 @@ fn alarms(parts: &CoordinatorParts, state: &AgentState, is_disk_full: bool) -> V
     let mut alarms: Vec<Coded> = state.alarms.values().cloned().collect();
     if is_disk_full {
         let text = "the log's disk is full: free some space, and the agent resumes automatically";
+        let text = parts.config.spool.as_ref().map_or_else(|| text.to_owned(), Spool::does_not_fit);
         alarms.push(Coded::new(Code::DISK_FULL, text));
     }
     alarms.extend(parts.process_credentials.warnings());

@@ -1,7 +1,7 @@
 //! What the engines need of the log when retention deletes segments.
 
 use plimsoll_mysql_backend::apply;
-use plimsoll_mysql_backend::feed::Unfinished;
+use plimsoll_mysql_backend::feed::{Tracked, Unfinished};
 use plimsoll_mysql_backend::gtids::lookup::Beginning;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Coded;
@@ -14,6 +14,7 @@ use super::{Backend, Engine};
 use crate::parts::Parts;
 use crate::storage::maintenance::{LogUser, blocking};
 use crate::storage::retention::{self, Facts, Holder, Kind};
+use crate::storage::spool;
 
 pub(crate) struct Needs {
     engine: Engine,
@@ -29,10 +30,18 @@ impl Needs {
 impl LogUser for Needs {
     async fn add_holders(&mut self, facts: &mut Facts) -> Result<(), Coded> {
         facts.holders.extend(own_needs(&self.engine).await?);
-        let prepared =
-            prepared_for_consumers(&self.engine.parts, facts, &mut self.unfinished).await?;
+        let parts: &Parts = &self.engine.parts;
+        // A spool deletes as fast as it captures. Reading every record again would slow both down.
+        let only_rows_after = *parts.shared.only_rows_after.borrow();
+        if parts.config.spool.is_some()
+            && only_rows_after.is_some()
+            && only_rows_after < facts.first
+        {
+            return Ok(());
+        }
+        let prepared = prepared_for_consumers(parts, facts, &mut self.unfinished).await?;
         facts.holders.extend(prepared);
-        Ok(())
+        save_definitions(parts, facts).await
     }
 
     fn preserve<T>(
@@ -49,6 +58,21 @@ impl LogUser for Needs {
     }
 }
 
+/// The last record that would be deleted.
+fn last_deleted(facts: &Facts) -> Option<Lsn> {
+    let index = retention::decide(facts).remove.checked_sub(1)?;
+    facts.sealed.get(index).map(|sealed| sealed.last)
+}
+
+/// The feed of a spool needs the table definitions among the records to be deleted. An applier stores its own.
+async fn save_definitions(parts: &Parts, facts: &Facts) -> Result<(), Coded> {
+    let spool = parts.config.spool.as_ref().filter(|spool| spool.applier_needs.is_none());
+    let Some((spool, through)) = spool.zip(last_deleted(facts)) else { return Ok(()) };
+    let until = spool::position(spool, parts.view.borrow().as_ref()).unwrap_or(through);
+    let log = parts.log.reader().clone();
+    blocking(move || Tracked::save(&log, through, until)).await
+}
+
 /// Among the records to be deleted, the XA transactions whose commit the slowest consumer has not seen. Those that
 /// other consumers need are among them, or come after this consumer's offset.
 async fn prepared_for_consumers(
@@ -56,11 +80,7 @@ async fn prepared_for_consumers(
     facts: &Facts,
     unfinished: &mut Unfinished,
 ) -> Result<Option<Holder>, Coded> {
-    let last = retention::decide(facts).remove.checked_sub(1);
-    let Some(last) = last.and_then(|index| facts.sealed.get(index)).map(|sealed| sealed.last)
-    else {
-        return Ok(None);
-    };
+    let Some(last) = last_deleted(facts) else { return Ok(None) };
     let slowest = parts.view.borrow().as_ref().and_then(|view| {
         view.consumers.iter().min_by_key(|consumer| consumer.acknowledged).cloned()
     });
@@ -100,7 +120,8 @@ async fn own_needs(engine: &Engine) -> Result<Vec<Holder>, Coded> {
     if let Some((lsn, _)) = last {
         holders.push(Holder { kind: Kind::Resume, name: me.clone(), lsn: Some(lsn) });
     }
-    if let Some(server) = engine.mysql_server() {
+    // Nothing is ever applied to an external source.
+    if let Some(server) = engine.mysql_server().filter(|server| !server.external) {
         match apply::needs(server).await {
             Ok(needs) => {
                 let kinds = [(Kind::Prepared, needs.prepared), (Kind::Applier, needs.next)];

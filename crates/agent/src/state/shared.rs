@@ -1,7 +1,7 @@
 //! The handle through which the parts read and change the agent's status.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::AgentConfig;
@@ -41,6 +41,10 @@ pub(crate) struct Shared {
     pub router_pause: RouterPause,
     /// The first record that the applier may still read, where that is not the one after the applied record.
     pub applier_needs: watch::Sender<Option<wal::Lsn>>,
+    /// At the source: no later record has DDL, table definitions or a step of XA. `None` if that is not known.
+    pub only_rows_after: watch::Sender<Option<wal::Lsn>>,
+    /// The record from which the log is about to be read, for as long as its reader holds this. Only a spool keeps it.
+    pub reads_from: watch::Sender<Weak<wal::Lsn>>,
     /// The first record of the oldest file that a reader of the binlog port is in.
     pub file_in_use: watch::Sender<Option<wal::Lsn>>,
     pub applied_tables: watch::Sender<AppliedTables>,
@@ -54,7 +58,10 @@ impl Shared {
     pub fn new(config: &AgentConfig) -> Shared {
         let applies = config.server_connection().is_some() || config.postgres().is_some();
         let role = if applies { MemberRole::Replica } else { MemberRole::Witness };
-        let shared = Shared::of_member(config.name.clone(), role);
+        let mut shared = Shared::of_member(config.name.clone(), role);
+        if let Some(needs) = config.spool.as_ref().and_then(|spool| spool.applier_needs.clone()) {
+            shared.applier_needs = needs;
+        }
         shared.change(|state| state.external = config.is_external());
         shared
     }
@@ -76,6 +83,8 @@ impl Shared {
             readers,
             router_pause: RouterPause::default(),
             applier_needs: watch::Sender::new(None),
+            only_rows_after: watch::Sender::new(None),
+            reads_from: watch::Sender::new(Weak::new()),
             file_in_use: watch::Sender::new(None),
             applied_tables: watch::Sender::default(),
             applying: watch::Sender::default(),

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use plimsoll_node::cluster::causes;
-use plimsoll_node::config::Keep;
+use plimsoll_node::config::{Keep, Spool};
 use plimsoll_node::explain::{Code, Coded, of_log};
 use plimsoll_node::poll;
 use plimsoll_replication::log::commit_mark::CommitMark;
@@ -14,13 +14,15 @@ use plimsoll_replication::report::{Consumer, LinkState, MemberRole};
 use tokio_util::sync::CancellationToken;
 use wal::{LogReader, Lsn};
 
-use super::StorageParts;
 use super::held::Held;
 use super::retention::{self, Decision, Facts, Holder, Kind, Sealed};
+use super::{StorageParts, spool};
 use crate::state::Topic;
 
 /// The interval between rounds. On most disks a segment takes longer to fill, and a quarter of a second to read.
 const EVERY: Duration = Duration::from_secs(1);
+/// For a spool, whose capture may be waiting for the space.
+const SPOOL_EVERY: Duration = Duration::from_millis(100);
 
 /// What retention must ask the engine, which alone understands the records.
 pub(crate) trait LogUser {
@@ -37,7 +39,10 @@ pub(crate) trait LogUser {
 
 /// Until stopped, writes the missing indexes of sealed segments, one at a time, and deletes expired segments.
 pub(crate) async fn keep(parts: StorageParts, mut user: impl LogUser, stop: CancellationToken) {
-    let mut due = poll::interval(EVERY);
+    let is_spool = parts.config.spool.is_some();
+    let mut due = poll::interval(if is_spool { SPOOL_EVERY } else { EVERY });
+    // A spool's segments are gone before an index would pay.
+    let indexes = usize::from(!is_spool);
     let mut reported = None;
     loop {
         tokio::select! {
@@ -48,14 +53,15 @@ pub(crate) async fn keep(parts: StorageParts, mut user: impl LogUser, stop: Canc
             let (files, folder) = (recovery_files(&parts), parts.config.data_dir.clone());
             let reader = parts.log.reader().clone();
             // A missing index only costs time: `find` then reads the segment.
-            let work = move || prepare_for_full_disk(files, &folder).and(reader.index_sealed(1));
+            let work =
+                move || prepare_for_full_disk(files, &folder).and(reader.index_sealed(indexes));
             blocking(work).await.and(trim(&parts, &mut user).await)
         };
         let failed = tokio::select! {
             () = stop.cancelled() => return,
             done = done => done.err(),
         };
-        // Report each reason once, since this is retried every second.
+        // Report each reason once, since this is retried in every round.
         if let Some(failed) = failed.as_ref().filter(|_| reported != failed) {
             tracing::warn!(code = %failed.code, error = failed.text, "log maintenance failed; retrying");
         }
@@ -91,6 +97,12 @@ pub(crate) async fn blocking<T: Send + 'static>(
 
 async fn trim<U: LogUser>(parts: &StorageParts, user: &mut U) -> Result<(), Coded> {
     let (mut limits, segment_bytes) = (parts.config.keep, parts.config.segment_bytes);
+    let has_reader = |spool: &&Spool| spool::has_reader(spool, parts.view.borrow().as_ref());
+    let spool = parts.config.spool.as_ref().filter(has_reader);
+    if spool.is_some() {
+        // Then no segment's age is read.
+        limits = Keep::default();
+    }
     let no_room = parts.log.progress().borrow().no_room;
     if no_room {
         // A smaller `keep_free` would be met while no new segment fits.
@@ -109,12 +121,18 @@ async fn trim<U: LogUser>(parts: &StorageParts, user: &mut U) -> Result<(), Code
     }
     retention::cut_files_if_short(&mut facts, segment_bytes);
     facts.holders = holders(parts, committed);
+    if let Some(spool) = spool {
+        keep_only_for_reader(parts, spool, &mut facts);
+    }
     // Asks the server only where it matters.
     if retention::decide(&facts).remove > 0 {
         user.add_holders(&mut facts).await?;
     }
     let decision = retention::decide(&facts);
-    publish(parts, &decision, retention::is_filling(&facts, &decision, segment_bytes));
+    // A spool's capture waits in time, and has its own alarm.
+    let is_filling =
+        parts.config.spool.is_none() && retention::is_filling(&facts, &decision, segment_bytes);
+    publish(parts, &decision, is_filling);
     let Some(last) = decision.remove.checked_sub(1).and_then(|index| facts.sealed.get(index))
     else {
         return Ok(());
@@ -191,6 +209,18 @@ fn holders(parts: &StorageParts, committed: Option<Lsn>) -> Vec<Holder> {
     match &parts.archived {
         Some(archived) => retention::with_archive(holders, archived.through()),
         None => holders,
+    }
+}
+
+/// Replaces a spool's limits with the position of its reader. The record there stays, so that its token is found.
+fn keep_only_for_reader(parts: &StorageParts, spool: &Spool, facts: &mut Facts) {
+    facts.limits = Keep { bytes: Some(0), ..Keep::default() };
+    let holder = |lsn| Holder { kind: Kind::Applier, name: parts.config.name.to_string(), lsn };
+    facts.holders.push(holder(spool::position(spool, parts.view.borrow().as_ref())));
+    // The task that holds this may be waiting for capture. It tries again if it loses the records.
+    if facts.free.is_none_or(|free| free >= spool.leave_free) {
+        let reads_from = parts.shared.reads_from.borrow().upgrade();
+        facts.holders.extend(reads_from.map(|lsn| holder(Some(*lsn))));
     }
 }
 

@@ -13,6 +13,7 @@ pub(crate) mod recompression;
 pub(crate) mod repair;
 pub(crate) mod replacement;
 pub(crate) mod retention;
+pub(crate) mod spool;
 
 use std::sync::Arc;
 

@@ -39,6 +39,8 @@ pub struct AgentConfig {
     pub recompress_after: Option<Duration>,
     /// The log's retention limits.
     pub keep: Keep,
+    /// Set by `plimsoll tail --source` and `plimsoll mirror`.
+    pub spool: Option<super::Spool>,
     /// Where the log is archived. Default: nowhere.
     pub archive: Option<ArchiveConfig>,
     /// The member's database server.
@@ -189,6 +191,7 @@ pub(super) fn validate(
         segment_bytes: raw.segment.0,
         recompress_after: raw.recompress_after.0.map(|after| after.0),
         keep,
+        spool: None,
         archive,
         backend,
         binlog,

@@ -16,7 +16,10 @@ impl<S: Source> EpochContext<'_, S> {
         self.intake.detach();
         self.parts.shared.suspect();
         self.parts.shared.protect(|protection_state| protection_state.attached = false);
-        if error.class() == ErrorClass::Fatal {
+        // Readers hold the chunks of an unfinished transaction until a new epoch. A spool may not have room for them
+        // twice.
+        let abandons_chunks = self.space.is_some() && self.before_chunks.is_some();
+        if error.class() == ErrorClass::Fatal || abandons_chunks {
             return Err(error);
         }
         self.source.connected(Err(&error));

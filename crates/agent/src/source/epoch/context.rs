@@ -14,6 +14,7 @@ use wal::{BinlogPosition, Lsn};
 
 use super::read_ahead::Intake;
 use super::senders::Senders;
+use super::space::Space;
 use crate::source::SourceParts;
 use crate::source::acknowledge::ToAckTask;
 use crate::source::interface::{Connection, Source};
@@ -41,6 +42,7 @@ pub(super) struct EpochContext<'a, S: Source> {
     pub stamper: Option<Stamper>,
     pub window: Arc<Window>,
     pub own_log: OwnLog,
+    pub space: Option<Space>,
     pub senders: &'a mut Senders,
     pub to_ack_task: mpsc::Sender<ToAckTask>,
     /// The last record of the log.
@@ -69,6 +71,11 @@ impl<S: Source> EpochContext<'_, S> {
             watched: self.parts.catch_up.position_wanted.clone(),
             ack_task: self.to_ack_task.clone(),
         }
+    }
+
+    /// Whether the disk lets capture read on.
+    pub(super) fn has_space(&mut self) -> bool {
+        self.space.as_mut().is_none_or(|space| space.has_room(self.parts, self.before_chunks))
     }
 
     pub(super) async fn send(&self, message: ToAckTask) -> Result<(), Error> {

@@ -7,5 +7,6 @@ mod read_ahead;
 pub(crate) mod run;
 mod senders;
 mod ship;
+mod space;
 mod start;
 mod timestamps;

@@ -25,6 +25,7 @@ use wal::{Body, EpochStart, Lsn};
 use super::context::{EpochContext, finished};
 use super::read_ahead::Intake;
 use super::senders::Senders;
+use super::space::{self, Space};
 use crate::source::SourceParts;
 use crate::source::acknowledge::AckTask;
 use crate::source::interface::{Resumed, Source};
@@ -88,6 +89,7 @@ pub(crate) async fn run(
         stamper: Some(stamper(&grant, &adopted_log)),
         window,
         own_log,
+        space: Space::of(&parts.config),
         senders: &mut senders,
         to_ack_task,
         last_shipped: adopted_log.tail,
@@ -183,9 +185,9 @@ impl<S: Source> EpochContext<'_, S> {
         let mut clocks = poll::interval(HEARTBEAT);
         loop {
             // Shipped frames stay in the window until the quorum has them. A full window stops reading (I14).
-            let room = self.own_log.has_room();
+            let (room, has_space) = (self.own_log.has_room(), self.has_space());
             tokio::select! {
-                item = self.intake.next(), if room => match item {
+                item = self.intake.next(), if room && has_space => match item {
                     Ok(item) => {
                         // The server's own heartbeats come as often: they must not hold ours up.
                         if self.take_batch(item).await? {
@@ -217,6 +219,7 @@ impl<S: Source> EpochContext<'_, S> {
                 _ = clocks.tick() => self.report_clocks(),
                 Ok(()) = state.changed() => self.follow_mode().await?,
                 () = self.parts.catch_up.position_wanted() => {}
+                () = tokio::time::sleep(space::CHECK_EVERY), if !has_space => {}
                 () = tokio::time::sleep(POSITION_PERIOD), if self.reached.receiver_count() > 0 => {}
             }
             let last = self.last_shipped.filter(|_| room);

@@ -80,6 +80,7 @@ impl<S: Source> EpochContext<'_, S> {
             self.send(ToAckTask::Shipped(shipped, std::mem::take(&mut transactions), wait)).await?;
             let last_shipped = self.last_shipped.replace(frame.last());
             self.window.push(frame.clone());
+            self.space.iter_mut().for_each(|space| space.shipped(&frame));
             let turn = self.own_log.take(last_shipped, frame).await?;
             self.on_own_log_change(turn).await?;
         }
@@ -141,7 +142,8 @@ impl<S: Source> EpochContext<'_, S> {
 
     /// Ships a record for the routers that wait for a closed timestamp: a transaction if one has arrived, or a heartbeat.
     pub(super) async fn answer_closings(&mut self) -> Result<(), Error> {
-        let shipped = match self.intake.try_next() {
+        let item = if self.has_space() { self.intake.try_next() } else { None };
+        let shipped = match item {
             Some(item) => self.take_batch(item).await?,
             None => false,
         };

@@ -1,5 +1,7 @@
 //! Whole table definitions as of a record: those that the log has recorded, with the DDL since (I31).
 
+mod saved;
+
 use std::ops::ControlFlow;
 
 use plimsoll_mysql::binlog::Event;
@@ -98,7 +100,7 @@ impl Tracked {
     }
 
     /// At `position`, from the newest earlier record with which `table` is certain, or else from the newest of all.
-    pub(super) fn before(
+    fn recorded(
         log: &LogReader,
         position: Lsn,
         table: &TableName,

@@ -23,6 +23,7 @@ use crate::health::commits;
 use crate::health::load::Load;
 use crate::health::verdict::Finding;
 use crate::source::progress::Progress;
+use crate::state::Topic;
 
 const DUMP_CHECK: Duration = Duration::from_secs(1);
 /// How long the dump may send nothing while the binlog has more.
@@ -94,6 +95,11 @@ pub(super) async fn watch_dump(
     let mut behind: Option<(BinlogPosition, Instant)> = None;
     loop {
         sleep(DUMP_CHECK).await;
+        if parts.config.spool.is_some() && parts.shared.now().alarms.contains_key(&Topic::OwnLog) {
+            // Capture waits for disk space.
+            behind = None;
+            continue;
+        }
         let mut reached = progress.watch();
         reached.changed().await.map_err(|_| Error::task_failed())?;
         let Some((at, _)) = reached.borrow().clone() else { continue };

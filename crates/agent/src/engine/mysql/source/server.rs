@@ -12,7 +12,7 @@ use plimsoll_replication::report::View;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use wal::{BinlogPosition, Body, Epoch, Lsn};
+use wal::{BinlogPosition, Body, Epoch, Lsn, TransactionClass};
 
 use super::binlog_end::BinlogEnd;
 use super::commit_probe::CommitProbe;
@@ -242,6 +242,7 @@ impl Source for Mysql {
             log.tail.is_none() || dump.gap.is_some() || self.server.connection.external;
         self.executed = Executed::new(logged.filter(|_| dump.gap.is_none()), trusts_source);
         (self.dump, self.definitions) = (Some(dump), Outbox::default());
+        self.parts.shared.only_rows_after.send_replace(None);
         let (server, shared) = (self.server.connection.clone(), self.parts.shared.clone());
         self.guarding = self
             .guard
@@ -296,6 +297,11 @@ impl Source for Mysql {
             self.parts.file_sync.logged(body);
             self.rotation.logged(body);
             self.definitions.logged(body);
+            if let Body::Transaction(one) | Body::ChunkEnd(one) = body
+                && one.class != TransactionClass::Rows
+            {
+                self.parts.shared.only_rows_after.send_replace(None);
+            }
             if self.server.connection.external {
                 note_write(&self.parts, body);
             }
@@ -307,7 +313,16 @@ impl Source for Mysql {
         let generation = self.parts.view.borrow().as_ref().and_then(newest);
         let mut executed = self.executed.lock();
         executed.follow_members(generation);
-        executed.due(last).or_else(|| self.definitions.take().inspect(|body| executed.count(body)))
+        let only_rows_after = &self.parts.shared.only_rows_after;
+        if only_rows_after.borrow().is_none() {
+            only_rows_after.send_replace(Some(last));
+        }
+        executed.due(last).or_else(|| {
+            let definitions = self.definitions.take()?;
+            executed.count(&definitions);
+            only_rows_after.send_replace(Some(last.next()));
+            Some(definitions)
+        })
     }
 
     fn epoch_tasks(

@@ -84,6 +84,8 @@ impl Recorder {
             return Ok(Recorded { lsn, bytes: 0, tracked: None });
         }
         let lsn = logged(&self.parts).await?;
+        let held = Arc::new(lsn);
+        self.parts.shared.reads_from.send_replace(Arc::downgrade(&held));
         let gone = || Error::Unavailable("the log's last record was removed".to_owned());
         let timestamp = self.parts.log.reader().record_at(lsn)?.ok_or_else(gone)?.timestamp;
         snapshot_position::begin(&mut session).await?;
@@ -104,6 +106,11 @@ impl Recorder {
         *self.outbox.0.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(record);
         // The shipper looks for it when it wakes.
         self.parts.catch_up.position_wanted.notify_one();
+        // A feed that reaches the record follows the DDL from `lsn`.
+        tokio::spawn(async move {
+            sleep(CHECK_EVERY).await;
+            drop(held);
+        });
         Ok(Recorded { lsn, bytes, tracked: Some(tracked) })
     }
 
