@@ -7,6 +7,7 @@ use serde::de::IgnoredAny;
 use wal::{BinlogPosition, Gtid, Lsn, Timestamp, Transaction, TransactionClass};
 
 use crate::binlog::*;
+use crate::capture_filter::{Filter, Scope};
 use crate::changes::line::{Opening, RowFormat};
 use crate::changes::{Change, Changes, Dialect, Envelope, json};
 
@@ -102,6 +103,9 @@ pub(crate) fn read_event(event: &Event, checksum: Checksum) {
 /// As the change feed reads a statement: its character set, its kind, its savepoint.
 fn feed_statement(event: &Event, checksum: Checksum) {
     for mariadb in [false, true] {
+        let scope = Scope { database: Some("d".to_owned()), ..Scope::default() };
+        let mut filter = Filter::new(scope, Dialect { checksum, mariadb }, Default::default());
+        filter.apply(Assembled::Piece(event.raw.clone()));
         let open = || Ok(std::iter::once(Ok(event.raw.clone())));
         if let Ok(changes) = Changes::in_chunks(Dialect { checksum, mariadb }, open) {
             assert!(changes.report_statements(true).convert_charsets(true).count() <= 1);

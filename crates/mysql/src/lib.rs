@@ -16,4 +16,5 @@ pub mod reach;
 pub mod server;
 pub mod tail;
 pub mod changes;
+pub mod capture_filter;
 pub mod fuzzing;

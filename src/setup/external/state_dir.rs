@@ -24,6 +24,11 @@ pub(crate) const TARGET: &str = "target";
 
 /// Holds the first port. It is written first, and so marks a directory as ours.
 const ADDRESS: &str = "address";
+/// What the log was filtered for: the path of the source's URL, and whether passwords are [`HIDDEN`]. A directory of
+/// release 0.3.0 has neither, and everything in its log.
+const DATABASE: &str = "database";
+const PASSWORDS: &str = "passwords";
+const HIDDEN: &str = "hidden";
 /// Two for each of the source's agent, the coordinator and the target's agent.
 const PORTS: u16 = 6;
 const PASSWORD_KEY: &str = "password_env = \"PLIMSOLL_PASSWORD\"\n";
@@ -33,6 +38,8 @@ const LEAVE_FREE: (u64, u64) = (24 << 20, 256 << 20);
 
 pub(crate) struct StateDir {
     pub path: PathBuf,
+    /// The reader needs statements whole.
+    pub keeps_passwords: bool,
     layout: Layout,
     first: SocketAddr,
     secret: String,
@@ -79,7 +86,7 @@ impl StateDir {
         };
         layout.keep_secret(TOKEN, random_secret)?;
         let secret = layout.keep_secret(SECRET, random_secret)?;
-        Ok(StateDir { path, layout, first, secret, _lock: lock })
+        Ok(StateDir { path, keeps_passwords: false, layout, first, secret, _lock: lock })
     }
 
     /// Whether no cluster has run here.
@@ -123,6 +130,7 @@ impl StateDir {
             );
             return Err(host_refused(text).into());
         }
+        self.record_scope(source.connection.database.as_deref())?;
         let mut members = format!("{{ name = \"{SOURCE}\", listen = {} }}", self.port(0));
         let mut configs = Vec::new();
         if let Some(target) = target {
@@ -155,11 +163,36 @@ impl StateDir {
         Ok(configs)
     }
 
+    /// Refuses a job that needs what the log may lack.
+    fn record_scope(&self, database: Option<&str>) -> anyhow::Result<()> {
+        let url_path = format!("/{}", database.unwrap_or_default());
+        let refused = |why: &str| {
+            host_refused(format!("{} {why}; pass another --state-dir", self.path.display()))
+        };
+        if !self.is_new() {
+            if let Some(stored) = self.layout.secret(DATABASE)?.filter(|stored| *stored != url_path)
+            {
+                let why = match stored.strip_prefix('/').unwrap_or_default() {
+                    "" => "belongs to a URL without a database".to_owned(),
+                    name => format!("has only the changes of database {name}"),
+                };
+                return Err(refused(&why).into());
+            }
+            if self.keeps_passwords && self.layout.secret(PASSWORDS)?.as_deref() == Some(HIDDEN) {
+                let why = "has statements without their passwords, which --format sql needs";
+                return Err(refused(why).into());
+            }
+        }
+        self.layout.write_secret(DATABASE, &url_path)?;
+        self.layout.write_secret(PASSWORDS, if self.keeps_passwords { "kept" } else { HIDDEN })
+    }
+
     fn spool(&self, has_target: bool) -> Spool {
         let available = wal::free_bytes(&self.path).unwrap_or(0).saturating_add(size(&self.path));
         Spool {
             directory: self.path.clone(),
             leave_free: (available / 4).clamp(LEAVE_FREE.0, LEAVE_FREE.1),
+            keeps_passwords: self.keeps_passwords,
             applier_needs: has_target.then(|| watch::Sender::new(None)),
         }
     }

@@ -10,6 +10,7 @@ mod job;
 mod least;
 mod pooler;
 mod released;
+mod scope;
 mod server;
 mod small_disk;
 mod urls;

@@ -36,6 +36,7 @@ mod past;
 mod numbered;
 mod pattern;
 mod pieces;
+mod reach;
 mod reading;
 mod records;
 mod select;

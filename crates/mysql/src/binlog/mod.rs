@@ -35,7 +35,7 @@ mod status_vars;
 mod table_map;
 mod xid;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub(crate) use assembly::EVENT_MAX;
 pub use assembly::{Assembled, Assembler, AssemblerOptions, PIECE_BYTES};
@@ -54,10 +54,11 @@ pub use gtid_set::GtidState;
 pub use gtid_set::{BadGtidSet, GtidSet, MariadbGtidList, MysqlGtidSet};
 pub use inverse::inverse;
 pub use kind::EventKind;
-pub(crate) use payload::Payload;
 pub use payload::expand_payload;
+pub(crate) use payload::{Payload, build_payload};
 pub use query::QueryEvent;
 pub use query_role::QueryRole;
+pub(crate) use rebuild::statement_end;
 pub use rebuild::with_rows;
 pub(crate) use rows::decimal_len;
 pub use rows::{Cell, Image, RowsEvent};

@@ -4,12 +4,15 @@ use std::io::Read;
 
 use bytes::{Bytes, BytesMut};
 
+use super::event::build;
 use super::reader::Reader;
 use super::{Checksum, Error, Event, EventHeader};
 
 const WHAT: &str = "TRANSACTION_PAYLOAD";
 /// The first event of a payload is BEGIN or XA START; one that is longer is not peeked at.
 const FIRST_EVENT_MAX: usize = 256 * 1024;
+/// A payload that is built from fewer bytes is not compressed: the log does that.
+const COMPRESS_FROM: usize = 1 << 20;
 
 /// How a payload is compressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,21 +111,61 @@ impl<'a> Payload<'a> {
         (!raw.is_empty()).then(|| Event::new(raw.into())).transpose()
     }
 
+    /// Shows the events inside to `visit`, without checksums. One is in memory at a time.
+    pub(crate) fn for_each_event(&self, mut visit: impl FnMut(Event)) -> Result<(), Error> {
+        let fail = |source| Error::Decompress { what: WHAT, source };
+        let mut reader = self.open()?.take(self.uncompressed);
+        while reader.limit() > 0 {
+            let mut raw = vec![0; EventHeader::LEN];
+            reader.read_exact(&mut raw).map_err(fail)?;
+            let len = EventHeader::decode(&raw)?.event_len as usize;
+            let body = len.saturating_sub(EventHeader::LEN) as u64;
+            reader.by_ref().take(body).read_to_end(&mut raw).map_err(fail)?;
+            visit(Event::new(raw.into())?);
+        }
+        Ok(())
+    }
+
+    /// Up to `len` bytes from the start of the events inside.
+    pub(crate) fn first_bytes(&self, len: u64) -> Result<Vec<u8>, Error> {
+        let mut unpacked = Vec::new();
+        self.open()?
+            .take(len)
+            .read_to_end(&mut unpacked)
+            .map_err(|source| Error::Decompress { what: WHAT, source })?;
+        Ok(unpacked)
+    }
+
     /// All events inside, without checksums.
     fn unpack(&self, limit: u64) -> Result<Vec<u8>, Error> {
         if self.uncompressed > limit {
             return Err(Error::TooLarge { what: WHAT, bytes: self.uncompressed, limit });
         }
-        let mut unpacked = Vec::new();
-        self.open()?
-            .take(self.uncompressed + 1)
-            .read_to_end(&mut unpacked)
-            .map_err(|source| Error::Decompress { what: WHAT, source })?;
+        let unpacked = self.first_bytes(self.uncompressed + 1)?;
         if unpacked.len() as u64 != self.uncompressed {
             return Err(Error::Malformed { what: WHAT });
         }
         Ok(unpacked)
     }
+}
+
+/// A payload event with `header` and these events, which have no checksums.
+pub(crate) fn build_payload(
+    header: &EventHeader,
+    events: &[u8],
+    checksum: Checksum,
+) -> Result<Bytes, Error> {
+    let compress = || zstd::bulk::compress(events, 1).ok();
+    let compressed = (events.len() >= COMPRESS_FROM).then(compress).flatten();
+    let (algorithm, packed) = compressed.as_deref().map_or((255, events), |packed| (0, packed));
+    let mut fields = Vec::<u8>::new();
+    for (field, value) in [(1_u8, packed.len() as u64), (2, algorithm), (3, events.len() as u64)] {
+        // A length-encoded integer of nine bytes.
+        fields.extend([field, 9, 254]);
+        fields.extend(value.to_le_bytes());
+    }
+    fields.push(0);
+    build(header, &[fields.as_slice(), packed], checksum)
 }
 
 /// The events inside the payload `event`, concatenated for [`super::events`].

@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 
+use super::assembly::EVENT_MAX;
 use super::event::build;
-use super::{Checksum, Error, Event, EventHeader, EventKind, RowsEvent};
+use super::{Checksum, Error, Event, EventHeader, EventKind, RowsEvent, expand_compressed};
 
 /// Extra data of version 2, empty: its own length alone. Partitions are found by the row.
 const NO_EXTRA: [u8; 2] = [2, 0];
@@ -30,6 +31,14 @@ pub fn with_rows(
     };
     let flags = rows.flags & !RowsEvent::STATEMENT_END;
     rebuild(like, &rows, RowsEvent { kind, flags, ..rows }, images, checksum)
+}
+
+/// An event like `like` without rows, which ends its statement.
+pub(crate) fn statement_end(like: &Event, checksum: Checksum) -> Result<Bytes, Error> {
+    let like = expand_compressed(like, checksum, EVENT_MAX as u64)?;
+    let rows = RowsEvent::decode(like.header.kind, like.body(checksum)?)?;
+    let flags = rows.flags | RowsEvent::STATEMENT_END;
+    rebuild(&like, &rows, RowsEvent { flags, ..rows }, &[], checksum)
 }
 
 /// `event`, which decodes to `old`, with the type, flags and bitmaps of `new`, and with `images` as its rows.

@@ -24,7 +24,7 @@ mod savepoint;
 pub mod selected;
 mod sql_type;
 pub mod statement;
-mod statement_text;
+pub(crate) mod statement_text;
 mod table;
 mod table_metadata;
 mod temporal;

@@ -20,7 +20,7 @@ pub const THREAD_SPECIFIC: EventFlags = EventFlags(0x4);
 const REWRITTEN: [&str; 4] = ["CREATE USER ", "ALTER USER ", "GRANT ", "SET PASSWORD "];
 
 /// The statement of `query`, which is the content of `event`. Invalid bytes become U+FFFD.
-pub(super) fn decode(
+pub(crate) fn decode(
     event: &Event,
     query: &QueryEvent<'_>,
     class: TransactionClass,

@@ -13,6 +13,8 @@ pub struct Spool {
     pub directory: PathBuf,
     /// Capture waits for the reader while fewer bytes are free.
     pub leave_free: u64,
+    /// For `tail --format sql`, whose target runs the statements. Otherwise the log has them without passwords.
+    pub keeps_passwords: bool,
     /// For `mirror`: the first record that its applier may still read. The source's agent reads from there too, to
     /// confirm a copy.
     pub applier_needs: Option<watch::Sender<Option<Lsn>>>,

@@ -91,7 +91,8 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
     let job = format!("{}\n{}", source.address, url.database.unwrap_or_default());
     let path =
         args.embedded.state_dir.clone().map_or_else(|| StateDir::default_path("tail", &job), Ok)?;
-    let state = StateDir::open(&path)?;
+    let mut state = StateDir::open(&path)?;
+    state.keeps_passwords = script.is_some();
     let verb = if state.is_new() { "following" } else { "resuming" };
     let configs = state.configure(&source, None)?;
     let flushed = args.flushed.clone();

@@ -1,7 +1,7 @@
 //! Tests with captured binlogs of both flavors: decoding, assembly, comparison with other readers, and corruption.
 
 mod assembling;
-mod corpus;
+pub(crate) mod corpus;
 mod damage;
 mod inverse;
 mod stream;

@@ -3,6 +3,7 @@
 use crate::error;
 
 pub(crate) mod attach;
+pub(crate) mod filter;
 pub(crate) mod gap;
 pub(crate) mod gtid_baseline;
 pub(crate) mod other_server;

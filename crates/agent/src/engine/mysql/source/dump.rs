@@ -8,6 +8,7 @@ use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
 use wal::{BinlogPosition, Body, SourceContext, Transaction};
 
+use crate::engine::mysql::capture::filter::StoredFilter;
 use crate::engine::mysql::capture::other_server::Repeats;
 use crate::engine::mysql::capture::reader::{From, Reader};
 use crate::engine::mysql::semi_sync::rollover;
@@ -58,6 +59,7 @@ pub(crate) struct Dump {
     format_description: Bytes,
     shared: Shared,
     pub repeats: Option<Repeats>,
+    pub filter: Option<StoredFilter>,
     /// The end of the last whole transaction.
     reached: BinlogPosition,
     /// The marker that this epoch begins with, until it is shipped.
@@ -95,6 +97,7 @@ impl Dump {
             format_description: start.format_description.clone(),
             shared: shared.clone(),
             repeats: None,
+            filter: None,
             reached: start.position.clone(),
             gap: None,
         }
@@ -141,6 +144,10 @@ impl Dump {
                 return None;
             }
         }
+        let tailed = match &mut self.filter {
+            Some(filter) => filter.apply(tailed)?,
+            None => tailed,
+        };
         match tailed {
             Tailed::Transaction(transaction, _) => {
                 self.from = From::after(&transaction);

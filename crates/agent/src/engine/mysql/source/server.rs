@@ -27,6 +27,7 @@ use super::save_baseline::Saver;
 use super::table_definitions::{Outbox, Recorder};
 use super::{backlog, enable_writes, external, visibility};
 use crate::engine::mysql::capture::attach::open_tail;
+use crate::engine::mysql::capture::filter::StoredFilter;
 use crate::engine::mysql::eligibility::publish::{PublishParts, publish};
 use crate::engine::mysql::health::port_check;
 use crate::engine::mysql::health::quiesced::Control;
@@ -237,7 +238,11 @@ impl Source for Mysql {
             prepared,
             (log, logged.clone()),
         );
-        let (resumed, dump) = Box::pin(resuming).await?;
+        let (resumed, mut dump) = Box::pin(resuming).await?;
+        let (config, continues_log) = (&self.parts.config, log.context.is_some());
+        dump.filter =
+            Box::pin(StoredFilter::open(config, &mut control, &resumed.start, continues_log))
+                .await?;
         let trusts_source =
             log.tail.is_none() || dump.gap.is_some() || self.server.connection.external;
         self.executed = Executed::new(logged.filter(|_| dump.gap.is_none()), trusts_source);
