@@ -39,7 +39,20 @@ impl Tables {
         for _ in 0..TABLES {
             tables.add(client).await?;
         }
+        if client.version < (8, 0) {
+            tables.drop_doubtful_labels(client).await?;
+        }
         Ok(tables)
+    }
+
+    /// MySQL 5.7 tells what a `?` in a label stands for only in a row that has it, or in DDL that the feed has read.
+    async fn drop_doubtful_labels(&self, client: &mut Client) -> Result<()> {
+        for table in self.existing(client).await? {
+            for (name, _) in table.columns.iter().filter(|(_, it)| it.definition.contains('?')) {
+                client.ddl(&format!("ALTER TABLE {} DROP {name}", table.name)).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn add(&mut self, client: &mut Client) -> Result<bool> {
@@ -92,7 +105,7 @@ impl Tables {
             let table = &tables[self.choices.index(tables.len())];
             let number = self.choices.pick(0..24);
             if number >= 2 {
-                client.ddl(&self.statement(table, number)).await?;
+                client.ddl(&without_garbled_labels(self.statement(table, number), table)).await?;
             } else if self.add(client).await? {
                 client.ddl(&format!("DROP TABLE {}", table.name)).await?;
             }
@@ -140,6 +153,15 @@ impl Tables {
 
 /// A table, and a column's name, type, `extra`, character set and whether it takes NULL.
 type Described = (String, String, Vec<u8>, String, Option<String>, bool);
+
+/// `CONVERT TO` keeps the bytes of ENUM and SET labels, which are often invalid in the new character set.
+fn without_garbled_labels(mut statement: String, table: &Table) -> String {
+    if statement.contains("CONVERT TO") {
+        let labelled = table.columns.iter().filter(|(_, it)| matches!(it.kind, Kind::Labels(_)));
+        statement.extend(labelled.map(|(name, _)| format!(", DROP {name}")));
+    }
+    statement
+}
 
 /// Bytes that become text can be invalid in their character set, and SELECT does not show those.
 fn is_convertible(kind: Kind) -> bool {

@@ -47,7 +47,7 @@ impl Reader {
         waits: bool,
     ) -> Result<Reader> {
         let mut command = clients::command(flavor, clients::binlog(flavor), &cluster.source()?)?;
-        // Otherwise it also prints each event in base64, which is slower.
+        // Otherwise it also prints each event in base64.
         command.args(["--read-from-remote-server", "--verbose", "--base64-output=DECODE-ROWS"]);
         match (waits, flavor) {
             (false, _) => command.arg("--to-last-log"),
