@@ -102,7 +102,9 @@ pub struct Changes {
 
 /// Each table map's bytes and its decoded table, by table id. The table is `None` if its rows are not wanted.
 #[derive(Debug, Default)]
-pub struct TableCache(HashMap<u64, (Box<[u8]>, Option<Arc<Table>>)>);
+pub struct TableCache(HashMap<u64, CachedTable>);
+
+type CachedTable = (Box<[u8]>, Option<Arc<Table>>);
 
 /// A server gives a table a new id each time that it opens it.
 const CACHED_TABLES_MAX: usize = 8192;

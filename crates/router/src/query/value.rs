@@ -61,28 +61,28 @@ pub fn answered(column: &Column, value: SqlValue) -> Value {
     let kind = column.column_type();
     match value {
         SqlValue::NULL => Value::Null,
-        SqlValue::Int(number) if kind == MYSQL_TYPE_LONGLONG => Value::Text(number.to_string()),
+        SqlValue::Int(number) if kind == MYSQL_TYPE_LONGLONG => Value::text(number.to_string()),
         SqlValue::Int(number) => Value::Integer(number),
         SqlValue::UInt(number) => match i64::try_from(number) {
             Ok(number) if kind != MYSQL_TYPE_LONGLONG => Value::Integer(number),
-            _ => Value::Text(number.to_string()),
+            _ => Value::text(number.to_string()),
         },
         SqlValue::Float(number) => Value::Float(number),
         SqlValue::Double(number) => Value::Double(number),
         SqlValue::Date(year, month, of_month, hour, minute, second, micros) => {
             let date = day(year.into(), month.into(), of_month.into());
             if matches!(kind, MYSQL_TYPE_DATE | MYSQL_TYPE_NEWDATE) {
-                return Value::Text(date);
+                return Value::text(date);
             }
             let zone = if kind == MYSQL_TYPE_TIMESTAMP { "Z" } else { "" };
             let time = clock(hour.into(), minute.into(), second.into());
-            Value::Text(format!("{date}T{time}{}{zone}", fraction(column, micros)))
+            Value::text(format!("{date}T{time}{}{zone}", fraction(column, micros)))
         }
         SqlValue::Time(negative, days, hours, minutes, seconds, micros) => {
             let hours = u64::from(days) * 24 + u64::from(hours);
             let time = clock(hours, minutes.into(), seconds.into());
             let sign = if negative { "-" } else { "" };
-            Value::Text(format!("{sign}{time}{}", fraction(column, micros)))
+            Value::text(format!("{sign}{time}{}", fraction(column, micros)))
         }
         SqlValue::Bytes(bytes) => of_bytes(column, bytes),
     }
@@ -102,11 +102,11 @@ fn of_bytes(column: &Column, bytes: Vec<u8>) -> Value {
         ColumnType::MYSQL_TYPE_BIT => {
             let width = usize::try_from(column.column_length()).unwrap_or(64).min(64);
             let bits = bytes.iter().fold(0_u64, |bits, byte| bits << 8 | u64::from(*byte));
-            return Value::Text(format!("{bits:0width$b}"));
+            return Value::text(format!("{bits:0width$b}"));
         }
         ColumnType::MYSQL_TYPE_GEOMETRY => {
             if let Some((srid, wkb)) = bytes.split_first_chunk::<4>() {
-                return Value::Geometry { srid: u32::from_le_bytes(*srid), wkb: wkb.to_vec() };
+                return Value::Geometry { srid: u32::from_le_bytes(*srid), wkb: wkb.to_vec().into() };
             }
         }
         ColumnType::MYSQL_TYPE_VECTOR => {
@@ -121,14 +121,14 @@ fn of_bytes(column: &Column, bytes: Vec<u8>) -> Value {
     let is_number = column.column_type().is_numeric_type();
     let is_text = is_number || column.column_type() == ColumnType::MYSQL_TYPE_JSON;
     if column.character_set() == BINARY && !is_text {
-        return Value::Bytes { bytes, charset: None };
+        return Value::Bytes { bytes: bytes.into(), charset: None };
     }
     // The server has converted it to utf8mb4; it cannot where the stored bytes are no text.
     match String::from_utf8(bytes) {
-        Ok(text) => Value::Text(text),
+        Ok(text) => Value::text(text),
         Err(error) => {
             let charset = charset_of_collation(column.character_set().into());
-            Value::Bytes { bytes: error.into_bytes(), charset }
+            Value::Bytes { bytes: error.into_bytes().into(), charset }
         }
     }
 }

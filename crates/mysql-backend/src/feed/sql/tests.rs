@@ -30,7 +30,7 @@ fn rows(file: &'static [u8], dialect: Dialect) -> Vec<Numbered> {
         events: Bytes::from(raw),
     };
     let changes = Changes::of(&one, dialect).unwrap().verbatim();
-    numbered(changes, |_| true).map(|one| one.unwrap()).collect()
+    numbered(changes).map(|one| one.unwrap()).collect()
 }
 
 fn encoder(listed: &'static [(&str, &str)]) -> SqlEncoder {
