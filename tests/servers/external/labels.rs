@@ -59,7 +59,18 @@ async fn labels_and_late_ddl_give_what_select_does(kind: Kind) -> Result<()> {
         files.push(rows(&reader, "SELECT pg_relation_filenode('shop.votes')::text").await?);
     }
     ensure!(files.iter().all(|file| *file == files[0]), "a write caused a copy: {}", mirror.said());
+    server.run("INSERT INTO shop.votes VALUES (7, 4, 0)").await?;
+    if kind == Kind::Mysql57 {
+        tail.fails_with("column v of shop.votes").await?;
+        tail.start()?;
+    }
+    ensure!(printed(&tail, 7, "v").await? == "🤷", "a label that no row had is wrong");
+    let query = "SELECT v FROM shop.votes WHERE id = 7";
+    has(&postgres, query, &["🤷"]).await.with_context(|| mirror.said())?;
     drop(mirror);
+    let copy = "CREATE TABLE shop.copy SELECT 8 AS id, v FROM shop.votes WHERE id = 5";
+    server.run(copy).await?;
+    ensure!(printed(&tail, 8, "v").await? == "👎", "the logged CREATE TABLE was trusted");
     late_ddl_is_followed(&server, &mut tail).await?;
     server.only_read()
 }

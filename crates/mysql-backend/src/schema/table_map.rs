@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use plimsoll_mysql::binlog::ColumnType;
-use plimsoll_mysql::changes::defined::{Defined, DefinedColumn};
+use plimsoll_mysql::changes::defined::{Defined, DefinedColumn, Label};
 use plimsoll_mysql::changes::{self, Detail};
 
 use super::{Column, Doubt, Index, IndexKind, Kind, Table, labels_of};
@@ -93,6 +93,12 @@ impl RowDefinition {
             mariadb,
             internal_max,
         })
+    }
+
+    /// How many of its ENUM and SET labels are not known.
+    pub fn unknown_labels(&self) -> usize {
+        let labels = self.defined.columns.iter().flat_map(|column| &column.labels);
+        labels.filter(|label| **label == Label::Unknown).count()
     }
 
     /// # Errors

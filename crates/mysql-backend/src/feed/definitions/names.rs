@@ -12,7 +12,7 @@ use wal::Body;
 use super::tracked::Tracked;
 use super::{Definitions, Question, Scope, has_new_server};
 use crate::apply::sql::effect::TableName;
-use crate::schema::{self, Context, RowDefinition, is_system_database};
+use crate::schema::{self, Context, RowDefinition, StoredLabel, is_system_database};
 
 /// What is known at the position.
 #[derive(Default)]
@@ -65,6 +65,8 @@ impl Definitions {
             return Ok(Some(defined));
         }
         let mut why = "its definition at this position is not known".to_owned();
+        // The one that fits with the fewest unknown labels.
+        let mut found: Option<(usize, RowDefinition, Arc<Defined>)> = None;
         for origin in [
             Origin::Tracked,
             Origin::EarlierRecord,
@@ -72,14 +74,26 @@ impl Definitions {
             Origin::LaterRecord,
             Origin::Inherited,
         ] {
+            if found.is_some() && matches!(origin, Origin::EarlierRecord) {
+                continue;
+            }
             let Some(definition) = self.definition(origin, &name) else { continue };
             match definition.fit(logged) {
                 Ok(defined) => {
-                    self.state().names.tables.insert(name, definition);
-                    return Ok(Some(defined));
+                    let unknown = definition.unknown_labels();
+                    if found.as_ref().is_none_or(|(fewest, ..)| unknown < *fewest) {
+                        found = Some((unknown, definition, defined));
+                    }
+                    if unknown == 0 {
+                        break;
+                    }
                 }
                 Err(misfit) => why = misfit,
             }
+        }
+        if let Some((_, definition, defined)) = found {
+            self.state().names.tables.insert(name, definition);
+            return Ok(Some(defined));
         }
         let mut state = self.state();
         state.missed = state.failed_at.is_some();
@@ -104,10 +118,14 @@ impl Definitions {
             Origin::Inherited => self.state().names.tracked.as_ref()?.table(table),
             Origin::Server => {
                 let answer = self.ask(&Question::Definition(Scope::table(&table.0, &table.1)))?;
-                let [flavor, sql] = answer.rows.first()?.first_chunk()?;
+                let ([flavor, sql], more) = answer.rows.first()?.split_first_chunk()?;
                 let context = Context { mariadb: flavor == "MariaDB", ..Context::default() };
                 let name = context.table_name(&table.0, &table.1);
-                let read = schema::read_definition(&context, name, sql.as_bytes()).ok()?;
+                let mut read = schema::read_definition(&context, name, sql.as_bytes()).ok()?;
+                // An older build sends none.
+                let labels: Option<Vec<StoredLabel>> =
+                    more.first().and_then(|json| serde_json::from_str(json).ok());
+                schema::restore_labels(&mut read, &labels.unwrap_or_default());
                 RowDefinition::of(&read, context.mariadb)
                     .filter(|_| self.held(&answer, table, None))
             }

@@ -4,6 +4,7 @@ use plimsoll_mysql::server::{self, Session, quote, text};
 use serde::{Deserialize, Serialize};
 use wal::Lsn;
 
+use crate::feed::labels;
 use crate::snapshot::quoted;
 
 const UNKNOWN_DATABASE: u16 = 1049;
@@ -32,7 +33,7 @@ pub enum Question {
     Cascades(Scope),
     /// For the AUTO_INCREMENT column and each virtual one, in order: database, table, column and expression.
     Generated(Scope),
-    /// The server's flavor and the CREATE TABLE of one table. No row if it does not exist.
+    /// The server's flavor, the CREATE TABLE of one table, and the labels that this alters, as JSON. No row if it does not exist.
     Definition(Scope),
 }
 
@@ -69,16 +70,18 @@ impl Question {
             let _ = session.rows(probe).await;
         }
         let rows = session.catalog_rows(self.sql()).await;
-        if let Question::Definition(_) = self {
-            return match rows {
+        if let Question::Definition(Scope { database, table }) = self {
+            let sql = match rows {
                 Err(error) if matches!(error.number(), Some(UNKNOWN_DATABASE | UNKNOWN_TABLE)) => {
-                    Ok(Vec::new())
+                    None
                 }
-                rows => Ok(rows?
-                    .iter()
-                    .map(|row| vec![session.flavor().to_string(), text(row, 1)])
-                    .collect()),
+                rows => rows?.first().map(|row| text(row, 1)),
             };
+            let Some(sql) = sql else { return Ok(Vec::new()) };
+            let [database, table] = [database, table].map(|it| it.as_deref().unwrap_or_default());
+            let labels = Box::pin(labels::read(session, (database, table), sql.as_bytes())).await?;
+            let labels = serde_json::to_string(&labels).unwrap_or_default();
+            return Ok(vec![vec![session.flavor().to_string(), sql, labels]]);
         }
         let rows = rows?;
         Ok(rows.iter().map(|row| (0..row.len()).map(|at| text(row, at)).collect()).collect())

@@ -91,7 +91,9 @@ impl Tracked {
             return self.forget();
         };
         let mut changed = outcome.changes.iter().filter_map(|change| change.after.as_ref());
-        self.has_doubts |= outcome.incomplete.is_some() || changed.any(|it| it.stale.is_some());
+        self.has_doubts |= outcome.incomplete.is_some()
+            || outcome.imprecise
+            || changed.any(|it| it.stale.is_some());
     }
 
     pub(super) fn table(&self, (database, name): &TableName) -> Option<RowDefinition> {
