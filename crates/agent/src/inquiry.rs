@@ -99,8 +99,14 @@ impl Peer {
         let (to, from) =
             wire::connect(&address, identity, PeerRole::Member, CONNECT).await?.split();
         let mut peer = Peer(to, from.with_limit(ANSWER_MAX));
-        let greeted = timeout(CONNECT, peer.ask::<()>(Inquiry::Hello)).await;
-        greeted.ok().context("it does not answer")?.map(|()| peer)
+        peer.greet().await.map(|()| peer)
+    }
+
+    /// # Errors
+    /// Why the connection is of no use.
+    pub async fn greet(&mut self) -> anyhow::Result<()> {
+        let greeted = timeout(CONNECT, self.ask::<()>(Inquiry::Hello)).await;
+        greeted.ok().context("it does not answer")?
     }
 
     /// # Errors

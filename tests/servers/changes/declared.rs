@@ -1,17 +1,22 @@
-//! Values and types that need a column's definition: MariaDB's UUID and INET types, and its 5.3 temporal format.
+//! Values and types that need a column's definition: all without row metadata, MariaDB's UUID and INET types, and its 5.3
+//! temporal format.
 
 use std::collections::BTreeMap;
 
+use plimsoll_mysql_backend::schema;
 use serde_json::{Value, json};
 
 use super::feed::{Feed, witness};
-use crate::support::operator::{plimsoll, stop};
+use crate::support::operator::{SOON, plimsoll, stop};
 use crate::support::playground::Server;
 use crate::support::{
-    Context, Flavor, Playground, Result, Signal, ensure, http, on_one_flavor, sql,
+    Context, Flavor, Playground, Result, Signal, bail, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_one_flavor!(mariadb, Mariadb, integers_without_metadata_are_right_or_an_error old_temporal_values_are_right_or_an_error uuids_and_addresses_are_text virtual_columns_are_right_or_left_out);
+on_both_flavors!(
+    #[long_on_mysql] stock_metadata_gives_what_full_metadata_does;
+    mariadb: old_temporal_values_are_right_or_an_error, uuids_and_addresses_are_text, virtual_columns_are_right_or_left_out
+);
 
 /// Every table with rows has the same `types` in a snapshot and in its last change.
 pub async fn types_agree(source: &Server) -> Result<()> {
@@ -41,53 +46,49 @@ fn inserted(lines: &[Value]) -> Vec<&Value> {
     lines.iter().filter(|line| line["op"] == "insert").map(|line| &line["after"]).collect()
 }
 
-async fn integers_without_metadata_are_right_or_an_error(flavor: Flavor) -> Result<()> {
-    let stock = ["--server-option", "binlog_row_metadata=NO_LOG"];
-    let play = Playground::start_with_witness(flavor, &stock).await?;
-    let source = play.source()?;
-    sql::run(&source, &["CREATE DATABASE d"]).await?;
-    for (kind, bits) in [("TINY", 8), ("SMALL", 16), ("MEDIUM", 24), ("", 32), ("BIG", 64)] {
-        let (table, half) = (format!("d.t{bits}"), 1_u64 << (bits - 1));
-        let create = format!("CREATE TABLE {table} (n {kind}INT UNSIGNED, d DECIMAL(2), t TEXT)");
-        sql::run(&source, &[&create]).await?;
-        let insert = async |number: u64| {
-            let token = http::token(&source.agent.http).await?;
-            let row = format!("INSERT INTO {table} VALUES ({number}, -1, '-1')");
-            sql::run(&source, &[&row]).await?;
-            Feed::after(&source, &token, &[])
-        };
-        let delivers = async |number: u64, column: &str| {
-            let lines = insert(number).await?.read().await?;
-            let value = inserted(&lines).first().context("no row")?[column].to_string();
-            ensure!(value.trim_matches('"') == number.to_string(), "{table}: {value}");
-            Ok(())
-        };
-        delivers(half - 1, "@1").await?;
-        let error = insert(half).await?.error().await?;
-        ensure!(error.contains("column @1") && error.contains("metadata=FULL"), "{error}");
-        sql::run(&source, &["SET GLOBAL binlog_row_metadata=FULL"]).await?;
-        delivers(half, "n").await?;
-        sql::run(&source, &["SET GLOBAL binlog_row_metadata=NO_LOG"]).await?;
+async fn stock_metadata_gives_what_full_metadata_does(flavor: Flavor) -> Result<()> {
+    let stock = match flavor {
+        Flavor::Mariadb => "binlog_row_metadata=NO_LOG",
+        Flavor::Mysql => "binlog_row_metadata=MINIMAL",
+    };
+    let play = Playground::start_with_witness(flavor, &["--server-option", stock]).await?;
+    let (source, witness) = (play.source()?, witness(&play)?);
+    let table = "CREATE TABLE d.t (id INT UNSIGNED PRIMARY KEY, a TINYINT UNSIGNED, b SMALLINT UNSIGNED, \
+                 c MEDIUMINT UNSIGNED, d BIGINT UNSIGNED, n INT, town VARCHAR(9) CHARSET latin1, e ENUM('no', 'yes'))";
+    let statements = [
+        "CREATE DATABASE d",
+        table,
+        "INSERT INTO d.t VALUES (3000000000, 128, 32768, 8388608, 9223372036854775808, -1, X'5AFC', 2)",
+        // The server no longer knows the first row's definition.
+        "ALTER TABLE d.t DROP a, DROP b, DROP c, DROP d, CHANGE n m INT AFTER e",
+        "UPDATE d.t SET m = 5",
+    ];
+    sql::run(&source, &statements).await?;
+    let first = json!({ "id": 3_000_000_000_u32, "a": 128, "b": 32768, "c": 8_388_608,
+        "d": "9223372036854775808", "n": -1, "town": "Zü", "e": "yes" });
+    let last = json!({ "id": 3_000_000_000_u32, "town": "Zü", "e": "yes", "m": 5 });
+    let has_both = |lines: &[Value]| {
+        let rows: Vec<_> = lines.iter().filter(|line| line["table"]["database"] == "d").collect();
+        let is_named = |line: &&Value| line["key"] == json!(["id"]) && line["metadata"].is_null();
+        let values: Vec<_> = rows.iter().map(|line| &line["after"]).collect();
+        ensure!(values == [&first, &last] && rows.iter().all(is_named), "{lines:#?}");
+        Ok(())
+    };
+    for agent in [&source.agent.http, &witness] {
+        has_both(&Feed::at(&source, agent, "earliest", &[])?.read().await?)?;
     }
-    log_dump_shows_both_readings_or_an_error(&source).await?;
-    every_image_ends_the_feed_and_can_be_skipped(&source).await?;
-    play.end().await
-}
+    let lines = Feed::with_snapshot(&source, &source, &[])?.snapshot().await?;
+    ensure!(inserted(&lines) == [&last], "{lines:#?}");
 
-/// Each table has a row with half of its type's range, logged without metadata.
-async fn log_dump_shows_both_readings_or_an_error(source: &Server) -> Result<()> {
-    let dump = ["log", "dump", &source.agent.log.to_string_lossy(), "--json"];
-    let text = plimsoll(&dump[..3]).await?;
-    let json = plimsoll(&dump).await.err().context("log dump has no error")?.to_string();
-    for bits in [8, 16, 24, 32, 64] {
-        let stored: u64 =
-            sql::rows(source, &format!("SELECT MAX(n) FROM d.t{bits}")).await?.remove(0);
-        let both = format!(r#"d.t{bits} {{"@1":{{"signed":-{stored},"unsigned":{stored}}},"#);
-        ensure!(text.contains(&both), "no {both} in {text}");
-        ensure!(json.contains(&format!("column @1 of d.t{bits} that may be signed")), "{json}");
-        ensure!(!json.contains(&format!("-{stored}")), "{json}");
-    }
-    Ok(())
+    let token = http::token(&source.agent.http).await?;
+    sql::run(&source, &["UPDATE d.t SET m = 6", "ALTER TABLE d.t DROP e"]).await?;
+    let lines = Feed::after(&source, &token, &["--exclude-columns=d.t.town"])?.read().await?;
+    let hidden = json!({ "id": 3_000_000_000_u32, "e": "yes", "m": 6 });
+    ensure!(lines.first().is_some_and(|line| line["after"] == hidden), "{lines:#?}");
+    let dump = plimsoll(&["log", "dump", &source.agent.log.to_string_lossy()]).await?;
+    ensure!(dump.contains(r#"{"id":3000000000,"town":"Zü","e":"yes","m":6}"#), "{dump}");
+    an_unknown_definition_ends_only_its_feeds(&source).await?;
+    play.end().await
 }
 
 /// The token that a feed's error offers.
@@ -96,35 +97,60 @@ fn skip_token(error: &str) -> Result<&str> {
     rest.split([' ', ')']).next().context("no token")
 }
 
-async fn every_image_ends_the_feed_and_can_be_skipped(source: &Server) -> Result<()> {
-    let tables = ["CREATE TABLE d.a (n INT UNSIGNED)", "CREATE TABLE d.b (n INT)"];
-    sql::run(source, &[&tables[..], &["INSERT INTO d.a VALUES (1), (3000000001)"]].concat())
-        .await?;
-    for change in [
-        "UPDATE d.a SET n = 3000000000 WHERE n = 1",
-        "UPDATE d.a SET n = 2 WHERE n = 3000000000",
-        "DELETE FROM d.a WHERE n = 3000000001",
-    ] {
-        let start = http::token(&source.agent.http).await?;
-        sql::run(source, &[change, "INSERT INTO d.b VALUES (7)"]).await?;
-        let continues = async |token: &str, flags: &[&str]| {
-            let lines = Feed::after(source, token, flags)?.read().await?;
-            ensure!(lines.len() == 1 && lines[0]["after"]["@1"] == 7, "{change}: {lines:?}");
-            Ok(())
-        };
-        for (flags, why) in [
-            (&[][..], "column @1 of d.a that may be signed"),
-            (&["--exclude-columns=d.t8.n"], "column @1 of d.a that may be signed"),
-            // Without names, any of the columns may be the excluded one.
-            (&["--exclude-columns=d.a.n"], "d.a without column names"),
-        ] {
-            let error = Feed::after(source, &start, flags)?.error().await?;
-            ensure!(error.contains(why), "{change}: {error}");
-            continues(skip_token(&error)?, flags).await?;
-        }
-        continues(&start, &["--tables=d.b"]).await?;
+/// Neither the log nor the server has the definition of `d.a`.
+async fn an_unknown_definition_ends_only_its_feeds(source: &Server) -> Result<()> {
+    let start = http::token(&source.agent.http).await?;
+    // The replica stops at the row, and still keeps the log.
+    let statements = [
+        "CREATE TABLE d.b (n INT)",
+        "SET sql_log_bin = 0",
+        "CREATE TABLE d.a (n INT UNSIGNED)",
+        "SET sql_log_bin = 1",
+        "INSERT INTO d.a VALUES (3000000000)",
+        "SET sql_log_bin = 0",
+        "DROP TABLE d.a",
+        "SET sql_log_bin = 1",
+        "INSERT INTO d.b VALUES (7)",
+    ];
+    sql::run(source, &statements).await?;
+    let mut feed = Feed::after(source, &start, &[])?;
+    feed.skip_to("CREATE TABLE d.b").await?;
+    let error = feed.error().await?;
+    ensure!(error.contains("d.a without column names"), "{error}");
+    for (token, flags) in [(skip_token(&error)?, &[][..]), (start.as_str(), &["--tables=d.b"][..])]
+    {
+        let lines = Feed::after(source, token, flags)?.read().await?;
+        ensure!(inserted(&lines) == [&json!({ "n": 7 })], "{lines:#?}");
     }
+    let dump = ["log", "dump", &source.agent.log.to_string_lossy(), "--json"];
+    let text = plimsoll(&dump[..3]).await?;
+    if text.contains(r#"d.a {"@1":3000000000}"#) {
+        // MySQL logs the sign.
+        return Ok(());
+    }
+    ensure!(text.contains(r#"d.a {"@1":{"signed":-1294967296,"unsigned":3000000000}}"#), "{text}");
+    let json = plimsoll(&dump).await.err().context("log dump has no error")?.to_string();
+    ensure!(json.contains("column @1 of d.a that may be signed"), "{json}");
+    ensure!(!json.contains("-1294967296"), "{json}");
     Ok(())
+}
+
+/// Waits until the log has the table's definition. A feed that meets an unlogged table asks for that.
+async fn is_recorded(source: &Server, table: &str) -> Result<()> {
+    wait::until("the table is recorded", SOON, async || {
+        let log = wal::LogReader::open(&source.agent.log)?;
+        let (first, last) = log.first_lsn().zip(log.written()).context("no records")?;
+        let mut cursor = log.cursor(first)?;
+        while let Some(frame) = cursor.next_frame(last.lsn)? {
+            let records = frame.records()?;
+            let exports = records.iter().filter_map(|record| schema::from_record(&record.body));
+            if exports.flat_map(|it| it.tables).any(|it| it.name == table && !it.changing) {
+                return Ok(());
+            }
+        }
+        bail!("no record has it")
+    })
+    .await
 }
 
 async fn old_temporal_values_are_right_or_an_error(flavor: Flavor) -> Result<()> {
@@ -163,14 +189,28 @@ async fn old_temporal_values_are_right_or_an_error(flavor: Flavor) -> Result<()>
     let lines = Feed::with_snapshot(&source, &source, &flags)?.snapshot().await?;
     ensure!(inserted(&lines).contains(&&older) && inserted(&lines).contains(&&newer), "{lines:#?}");
 
+    is_recorded(&source, "older").await?;
     sql::run(&source, &["ALTER TABLE d.older ADD c INT", "ALTER TABLE d.newer MODIFY b TIME(6)"])
         .await?;
     let lines = Feed::after(&source, &token, &flags)?.read().await?;
     ensure!(inserted(&lines) == [&older, &newer], "{lines:#?}");
 
     sql::run(&source, &["ALTER TABLE d.older MODIFY a DATETIME"]).await?;
+    let lines = Feed::after(&source, &token, &flags)?.read().await?;
+    ensure!(inserted(&lines) == [&older, &newer], "{lines:#?}");
+
+    let token = http::token(&source.agent.http).await?;
+    for server in [&play.server("s2")?, &source] {
+        sql::run(server, &["SET sql_log_bin = 0", "CREATE TABLE d.never (a DATETIME(6))"]).await?;
+    }
+    let changes = [
+        "INSERT INTO d.never VALUES (NOW(6))",
+        "ALTER TABLE d.never MODIFY a DATETIME",
+        "INSERT INTO d.plain VALUES (2)",
+    ];
+    sql::run(&source, &changes).await?;
     let said = Feed::after(&source, &token, &flags)?.error().await?;
-    ensure!(said.contains("PLM301") && said.contains("d.older, whose column a"), "{said}");
+    ensure!(said.contains("PLM301") && said.contains("d.never, whose column a"), "{said}");
     let lines = Feed::after(&source, &token, &["--tables=d.plain"])?.read().await?;
     ensure!(inserted(&lines).len() == 1, "another table stops the feed: {lines:#?}");
     play.end().await
@@ -227,7 +267,13 @@ async fn uuids_and_addresses_are_text(flavor: Flavor) -> Result<()> {
         "the default: {line}"
     );
 
+    is_recorded(&source, "t").await?;
+    for server in [&play.server("s2")?, &source] {
+        sql::run(server, &["SET sql_log_bin = 0", "CREATE TABLE d.never (u UUID)"]).await?;
+    }
     let later = [
+        "INSERT INTO d.never VALUES (UUID())",
+        "ALTER TABLE d.never MODIFY u BINARY(16)",
         "ALTER TABLE d.t MODIFY raw INET6",
         "INSERT INTO d.t (n, raw) VALUES (300, '::1')",
         "ALTER TABLE d.t MODIFY raw BINARY(16)",
@@ -241,7 +287,7 @@ async fn uuids_and_addresses_are_text(flavor: Flavor) -> Result<()> {
     let values: Vec<_> = lines.iter().map(|line| &line["after"]["raw"]).collect();
     ensure!(values == [&raw, &json!("::1"), &raw] && lines[0]["after"]["a"] == "::", "{lines:#?}");
     let said = feed.stop().await?;
-    ensure!(said.matches("PLM557").count() == 1 && said.contains("column raw of d.t"), "{said}");
+    ensure!(said.matches("PLM557").count() == 1 && said.contains("column u of d.never"), "{said}");
     play.end().await
 }
 
@@ -280,14 +326,15 @@ async fn virtual_columns_are_right_or_left_out(flavor: Flavor) -> Result<()> {
     let mut feed = Feed::open(&source, &[]).await?;
     let unnamed = ["SET GLOBAL binlog_row_metadata=NO_LOG", "INSERT INTO d.t (at) VALUES (NULL)"];
     sql::run(&source, &unnamed).await?;
-    let error = feed.error().await?;
-    ensure!(error.contains("twice, more may be logged wrongly"), "{error}");
-    // The witness has delivered the change before, so it is in its log.
+    let lines = feed.read().await?;
+    ensure!(inserted(&lines) == [&json!({ "id": 2, "at": null, "day": null })], "{lines:#?}");
+    // The witness has delivered the change before, so it is in its log. It needs no server for it.
     let agent = witness(&play)?;
     stop(&play, &["s2-agent", "s1-agent"], Signal::Kill).await?;
     let mut feed = Feed::at(&source, &agent, &token, &[])?;
-    feed.skip_to("\"twice\":0").await?;
+    let line = feed.next().await?.context("no line")?;
+    ensure!(line["after"]["id"] == 1 && line["after"].get("twice").is_none(), "{line}");
     let said = feed.stop().await?;
-    ensure!(said.contains("no server answers about") && said.contains("PLM557"), "{said}");
+    ensure!(!said.contains("no server answers about"), "{said}");
     play.end().await
 }

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use plimsoll_mysql::changes::{Detail, Row, RowChange, Table};
 use plimsoll_node::explain::Code;
 
-use super::definitions::{Answer, Question, Scope, rows_of};
 use super::{Definitions, Warning};
 use crate::apply::sql::effect::TableName;
-use crate::snapshot::quoted;
+use crate::schema::{self, Generated};
 
 /// The names of a table's AUTO_INCREMENT column, and of the virtual columns that depend on it.
 type Names = Vec<String>;
@@ -19,25 +18,27 @@ type Names = Vec<String>;
 pub(super) struct Numbered {
     tables: HashMap<TableName, Arc<Names>>,
     last: Option<(Arc<Table>, Arc<Names>)>,
-    /// The tables about which no server has answered.
-    unknown: HashSet<TableName>,
+    /// The warnings that were given.
+    warned: HashSet<String>,
 }
 
-fn names(answer: &Answer, table: &TableName) -> Names {
-    let counter = rows_of(answer, table).find(|[_, expression]| expression.is_empty());
-    let mut found: Names = counter.map(|[name, _]| name.clone()).into_iter().collect();
+fn names(table: &schema::Table) -> Names {
+    let counter = table.columns.iter().find(|column| column.auto_increment);
+    let mut found: Names = counter.map(|column| column.name.clone()).into_iter().collect();
     // A generated column can read only earlier generated ones.
-    for [name, expression] in rows_of(answer, table) {
-        if found.iter().any(|input| expression.contains(&quoted(input))) {
-            found.push(name.clone());
+    for column in table.columns.iter().filter(|it| it.generated == Some(Generated::Virtual)) {
+        if found.iter().any(|input| column.inputs.contains(&input.to_lowercase())) {
+            found.push(column.name.clone());
         }
     }
     found
 }
 
 impl Numbered {
+    /// Call when the definitions may have changed.
     pub fn forget(&mut self) {
-        *self = Numbered::default();
+        self.tables.clear();
+        self.last = None;
     }
 
     fn of(
@@ -50,30 +51,24 @@ impl Numbered {
             return Arc::clone(names);
         }
         let name = (table.database.clone(), table.name.clone());
-        if !self.tables.contains_key(&name)
-            && let Some(answer) =
-                definitions.ask(&Question::Generated(Scope::table(&name.0, &name.1)))
-        {
-            let found = names(&answer, &name);
-            if let [_, wrong @ ..] = &found[..]
-                && !wrong.is_empty()
-            {
-                let message = format!(
+        if !self.tables.contains_key(&name) {
+            let found = definitions.table(table).map(|definition| names(&definition));
+            let message = match found.as_deref() {
+                Some([_, wrong @ ..]) if !wrong.is_empty() => Some(format!(
                     "new rows of {} lack the virtual columns {}, which MariaDB logs before the row has its AUTO_INCREMENT value",
                     table.display(),
                     wrong.join(", ")
-                );
+                )),
+                None if definitions.is_unreachable() => Some(format!(
+                    "no server answers about {}: if it has a virtual column that reads its AUTO_INCREMENT column, new rows have a wrong value there",
+                    table.display()
+                )),
+                _ => None,
+            };
+            if let Some(message) = message.filter(|it| self.warned.insert(it.clone())) {
                 warnings.push(Warning::new(Code::FEED_COLUMN_TYPE, message, [name.clone()]));
             }
-            self.tables.insert(name.clone(), Arc::new(found));
-        }
-        let is_unknown = !self.tables.contains_key(&name) && definitions.is_unreachable();
-        if is_unknown && self.unknown.insert(name.clone()) {
-            let message = format!(
-                "no server answers about {}: if it has a virtual column that reads its AUTO_INCREMENT column, new rows have a wrong value there",
-                table.display()
-            );
-            warnings.push(Warning::new(Code::FEED_COLUMN_TYPE, message, [name.clone()]));
+            self.tables.extend(found.map(|found| (name.clone(), Arc::new(found))));
         }
         let names = self.tables.get(&name).cloned().unwrap_or_default();
         Arc::clone(&self.last.insert((Arc::clone(table), names)).1)

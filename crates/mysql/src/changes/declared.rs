@@ -11,6 +11,7 @@ pub trait DeclaredColumns: std::fmt::Debug + Send + Sync {
     fn is_declared(&self, table: &Table, column: &str) -> bool;
 
     /// The definition for a table map without column names, which it must fit. With `None` they stay numbers.
+    /// It sees the table maps with names too, before anything else is asked about them.
     ///
     /// # Errors
     /// Why its rows cannot be read.

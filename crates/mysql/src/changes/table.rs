@@ -104,6 +104,16 @@ impl Table {
         self
     }
 
+    /// The server gives a table a new one at DDL, and when it opens the table again.
+    pub fn id(&self) -> u64 {
+        self.map.table_id
+    }
+
+    /// Whether the column names are from the table map, and not from a definition.
+    pub fn has_logged_names(&self) -> bool {
+        self.map.metadata().is_ok_and(|metadata| !metadata.names.is_empty())
+    }
+
     /// `database.table`, for messages.
     pub fn display(&self) -> String {
         format!("{}.{}", self.database, self.name)

@@ -72,10 +72,9 @@ impl Table {
         let (database, name) = (text(&map.database), text(&map.table));
         let mut table = Table { database, name, columns, key, detail, map };
         if let Some(declared) = declared {
-            if detail != Detail::Full
-                && let Some(defined) =
-                    declared.define(&table).map_err(|what| Error::Unrepresentable { what })?
-            {
+            let defined =
+                declared.define(&table).map_err(|what| Error::Unrepresentable { what })?;
+            if let Some(defined) = defined.filter(|_| detail != Detail::Full) {
                 defined.complete(&mut table, dialect.mariadb);
             }
             let Table { database, name, columns, map, .. } = &mut table;

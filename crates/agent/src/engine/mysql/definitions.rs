@@ -1,16 +1,18 @@
-//! Answers a change feed's questions about tables and stored programs: at this member's server, or else at another's.
+//! Answers a reader's questions about tables and stored programs: at this member's server, or else at another's.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use plimsoll_mysql::server;
+use plimsoll_mysql::server::{self, Session};
 use plimsoll_mysql_backend::feed::{Answer, Ask, Definitions, Question};
-use plimsoll_node::cluster::causes;
+use plimsoll_node::cluster::{MemberName, causes};
+use plimsoll_node::config::ServerConfig;
 use plimsoll_replication::report::{MemberRole, View};
 use serde_json::json;
 use tokio::runtime::Handle;
-use tokio::time::timeout;
-use wal::Lsn;
+use tokio::time::{Instant, sleep, timeout};
+use wal::{Epoch, Lsn};
 
 use super::locks::yielding_session;
 use super::parts::MysqlParts;
@@ -22,19 +24,50 @@ use crate::inquiry::{Inquiry, Peer};
 const APPLIED_WITHIN: Duration = Duration::from_secs(1);
 /// For the log to get what the server had done when it answered.
 const LOGGED_WITHIN: Duration = Duration::from_secs(5);
+/// A session that nobody needed for so long is closed.
+const IDLE: Duration = Duration::from_secs(20);
+
+/// What the questions of all readers share. Clones share everything.
+#[derive(Clone, Default)]
+pub(crate) struct Questions {
+    /// The sessions that are not in use, with the most recent one last.
+    idle: Arc<Mutex<Vec<Kept>>>,
+    /// A reader has found that a table is not as the log says.
+    pub wants_record: Arc<AtomicBool>,
+}
+
+struct Kept {
+    session: Session,
+    /// The log's at the login. In another one, an external source's address may lead to another server.
+    epoch: Option<Epoch>,
+    used: Instant,
+    /// Keeps the task alive that closes it.
+    _alive: Arc<()>,
+}
+
+/// The last other member that has answered one reader.
+type Connection = Mutex<Option<(MemberName, Peer)>>;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// For one feed, whose thread they block.
 pub(crate) fn for_feed(parts: &MysqlParts) -> Arc<Definitions> {
-    let external = parts.config.is_external() || parts.link.controls().was_external;
-    let (log, parts, runtime) = (parts.log.reader().clone(), parts.clone(), Handle::current());
-    let ask: Ask = Arc::new(move |question| runtime.block_on(Box::pin(ask(&parts, question))));
-    Arc::new(Definitions::new(log, Some(ask)).naming_columns(external))
+    Arc::new(Definitions::new(parts.log.reader().clone(), Some(asker(parts))))
 }
 
-async fn ask(parts: &MysqlParts, question: &Question) -> Option<Answer> {
+/// For one reader. Call it on a runtime that outlives that reader.
+pub(crate) fn asker(parts: &MysqlParts) -> Ask {
+    let (parts, runtime, connection) = (parts.clone(), Handle::current(), Connection::default());
+    Arc::new(move |question| runtime.block_on(Box::pin(ask(&parts, &connection, question))))
+}
+
+async fn ask(parts: &MysqlParts, connection: &Connection, question: &Question) -> Option<Answer> {
     let applied = *parts.log.visible().borrow();
+    let is_final = |answer: &Answer| answer.through.is_some() || question.is_for_source();
     let own = at_own_server(parts, question, applied).await;
-    if own.as_ref().is_some_and(|own| own.through.is_some()) {
+    if own.as_ref().is_some_and(is_final) {
         return own;
     }
     let inquiry = Inquiry::Definitions { question: json!(question), applied };
@@ -42,15 +75,14 @@ async fn ask(parts: &MysqlParts, question: &Question) -> Option<Answer> {
         let servers =
             view.members.iter().filter(|it| it.has_server && it.member != parts.config.name);
         let mut names: Vec<_> = servers.map(|it| it.member.clone()).collect();
+        names.retain(|name| *name == view.source || !question.is_for_source());
         names.sort_by_key(|name| *name != view.source);
         names
     };
     let others = parts.view.borrow().as_ref().map(others).unwrap_or_default();
     for member in others {
-        if let Ok(mut peer) = Peer::connect(&parts.view, &parts.identity, &member).await
-            && let Ok(Some(answer @ Answer { through: Some(_), .. })) =
-                peer.ask(inquiry.clone()).await
-        {
+        let answer = Box::pin(at_member(parts, connection, member, &inquiry)).await;
+        if let Some(answer) = answer.filter(is_final) {
             let mut visible = parts.log.visible();
             let logged = timeout(LOGGED_WITHIN, visible.wait_for(|it| *it >= answer.through)).await;
             let through = answer.through.filter(|_| matches!(logged, Ok(Ok(_))));
@@ -60,6 +92,28 @@ async fn ask(parts: &MysqlParts, question: &Question) -> Option<Answer> {
     own
 }
 
+async fn at_member(
+    parts: &MysqlParts,
+    connection: &Connection,
+    member: MemberName,
+    inquiry: &Inquiry,
+) -> Option<Answer> {
+    let kept = lock(connection).take().filter(|(name, _)| *name == member);
+    let mut kept = kept.map(|(_, peer)| peer);
+    if let Some(peer) = &mut kept
+        && peer.greet().await.is_err()
+    {
+        kept = None;
+    }
+    let mut peer = match kept {
+        Some(peer) => peer,
+        None => Peer::connect(&parts.view, &parts.identity, &member).await.ok()?,
+    };
+    let answer: Option<Answer> = peer.ask(inquiry.clone()).await.ok()?;
+    *lock(connection) = Some((member, peer));
+    answer
+}
+
 /// `None` without a server, or if it fails. [`Answer::through`] is set if the server had applied `applied`.
 pub(crate) async fn at_own_server(
     parts: &MysqlParts,
@@ -67,26 +121,57 @@ pub(crate) async fn at_own_server(
     applied: Option<Lsn>,
 ) -> Option<Answer> {
     let (server, role) = (parts.config.server()?, parts.shared.now().role);
+    if question.is_for_source() && role != MemberRole::Source {
+        return None;
+    }
+    if matches!(question, Question::Differs(_)) {
+        parts.questions.wants_record.store(true, Ordering::Relaxed);
+    }
     let mut watch = parts.applied.watch();
     let is_current = role == MemberRole::Source || {
         let waiting = watch.wait_for(|now| now.map(|(lsn, _)| lsn) >= applied);
         matches!(timeout(APPLIED_WITHIN, waiting).await, Ok(Ok(_)))
     };
     let rows = async {
-        let mut session = yielding_session(&server.connection).await?;
-        check_server(&mut session, &parts.log).await?;
-        let rows = question.ask(&mut session).await;
-        session.close().await;
-        rows
+        let mut kept = session(parts, &server.connection).await?;
+        let rows = question.ask(&mut kept.session).await?;
+        kept.used = Instant::now();
+        lock(&parts.questions.idle).push(kept);
+        Ok::<_, server::Error>(rows)
     };
     let note =
         |error: &server::Error| tracing::debug!(error = causes(error), "definitions not known");
     let rows = Box::pin(rows).await.inspect_err(note).ok()?;
     let through = match role {
+        _ if matches!(question, Question::Current(_)) => None,
         MemberRole::Source => {
             timeout(LOGGED_WITHIN, logged(&parts.snapshot())).await.ok().and_then(Result::ok)
         }
         _ => *parts.log.visible().borrow(),
     };
     Some(Answer { rows, through: through.filter(|_| is_current) })
+}
+
+/// An idle session that still works, or else a new one.
+async fn session(parts: &MysqlParts, server: &ServerConfig) -> Result<Kept, server::Error> {
+    let epoch = parts.log.reader().written().map(|last| last.epoch);
+    let idle = lock(&parts.questions.idle).pop();
+    if let Some(mut kept) = idle.filter(|kept| kept.epoch == epoch)
+        && kept.session.execute("DO 1").await.is_ok()
+    {
+        return Ok(kept);
+    }
+    let mut session = yielding_session(server).await?;
+    check_server(&mut session, &parts.log).await?;
+    let (alive, idle) = (Arc::new(()), Arc::downgrade(&parts.questions.idle));
+    let watched = Arc::downgrade(&alive);
+    tokio::spawn(async move {
+        while watched.strong_count() > 0 {
+            sleep(IDLE / 4).await;
+            if let Some(idle) = idle.upgrade() {
+                lock(&idle).retain(|kept| kept.used.elapsed() < IDLE);
+            }
+        }
+    });
+    Ok(Kept { session, epoch, used: Instant::now(), _alive: alive })
 }

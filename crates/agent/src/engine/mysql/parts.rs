@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::applier_thread::ApplierThread;
 use super::busy_tables::BusyTables;
+use super::definitions::Questions;
 use super::eligibility::EligibilityParts;
 use super::eligibility::handle::Eligibility;
 use super::file_sync::FileSync;
@@ -39,6 +40,7 @@ pub(crate) struct MysqlParts {
     pub verifications: Verifications,
     pub before_repair: before_repair::Slot,
     pub feeds: Feeds,
+    pub questions: Questions,
     busy_tables: BusyTables,
     lock_wait: Arc<Mutex<LockWait>>,
     /// At a replica: why its applier is stopped, until it is restarted.
@@ -89,6 +91,7 @@ impl MysqlParts {
             before_repair: before_repair::Slot::default(),
             lock_wait: Arc::default(),
             feeds: Feeds::new(&agent.config.data_dir.join("feeds"), stop.clone()),
+            questions: Questions::default(),
             applier_stop: watch::Sender::default(),
             agent: Arc::new(agent),
             monitor,

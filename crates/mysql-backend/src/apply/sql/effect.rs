@@ -1,7 +1,7 @@
 //! What DDL does to tables and their columns, as far as the change feed needs to know. Pure.
 //!
-//! It reads only the name and type of each column. `schema::parse` drops a whole clause for one unknown attribute,
-//! and the feed would then miss that an excluded column is renamed, or that a type changes.
+//! It reads only the name of each column. `schema::parse` drops a whole clause for one unknown attribute, and the feed
+//! would then miss that an excluded column is renamed, or that a column changes.
 
 use plimsoll_mysql::binlog::Event;
 use plimsoll_mysql::changes::statement::unicode_session;
@@ -42,29 +42,11 @@ pub(crate) enum DeclaredType {
     Other,
 }
 
-impl DeclaredType {
-    /// From text such as `time(3) /* mariadb-5.3 */`.
-    pub fn of(column_type: &str) -> DeclaredType {
-        let mut words = column_type.split(['(', ')', ' ']);
-        match words.next().unwrap_or_default().to_ascii_lowercase().as_str() {
-            "uuid" => DeclaredType::Uuid,
-            "inet4" => DeclaredType::Inet4,
-            "inet6" => DeclaredType::Inet6,
-            "time" | "datetime" | "timestamp" => {
-                DeclaredType::Temporal(words.next().and_then(|it| it.parse().ok()).unwrap_or(0))
-            }
-            _ => DeclaredType::Other,
-        }
-    }
-}
-
 /// A column that is added, changed, renamed or dropped. Names are in lower case.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ColumnChange {
     pub old: Option<String>,
     pub new: Option<String>,
-    /// `None` if it keeps its type, or if the statement may have had no effect.
-    pub declared: Option<DeclaredType>,
 }
 
 /// What happens to the tables of a [`Ddl`].
@@ -209,16 +191,14 @@ fn alteration(mut sql: Cursor<'_>) -> Effect {
         match lower(&clause).as_str() {
             "add" if sql.eat_symbol(b'(') => columns.extend(new_columns(sql, is_conditional)),
             "add" => columns.extend(new_column(&sql, is_conditional)),
-            "modify" => columns.push(ColumnChange { old, ..column(&sql) }),
-            "change" => columns.push(ColumnChange { old, ..column(&sql.ahead()) }),
+            "modify" => columns.push(ColumnChange { old, new: Some(lower(&sql)) }),
+            "change" => columns.push(ColumnChange { old, new: Some(lower(&sql.ahead())) }),
             "rename" if says_column => {
                 let new = Some(lower(&sql.ahead().ahead()));
-                columns.push(ColumnChange { old, new, declared: None });
+                columns.push(ColumnChange { old, new });
             }
             "rename" => renames |= !sql.is("INDEX|KEY"),
-            "drop" if is_column(&sql) => {
-                columns.push(ColumnChange { old, new: None, declared: None })
-            }
+            "drop" if is_column(&sql) => columns.push(ColumnChange { old, new: None }),
             _ => {}
         }
     }
@@ -248,23 +228,8 @@ fn new_columns(sql: Cursor<'_>, is_conditional: bool) -> Vec<ColumnChange> {
 }
 
 fn new_column(sql: &Cursor<'_>, is_conditional: bool) -> Option<ColumnChange> {
-    let column = is_column(sql).then(|| column(sql))?;
-    Some(match is_conditional {
-        true => ColumnChange { old: column.new.clone(), declared: None, ..column },
-        false => column,
-    })
-}
-
-/// From a name and its type.
-fn column(name: &Cursor<'_>) -> ColumnChange {
-    let mut kind = name.ahead();
-    // MariaDB allows `mariadb_schema.type`.
-    if kind.ahead().at(b'.') {
-        kind = kind.ahead().ahead();
-    }
-    let digits = if kind.ahead().at(b'(') { lower(&kind.ahead().ahead()) } else { String::new() };
-    let declared = Some(DeclaredType::of(&format!("{}({digits})", lower(&kind))));
-    ColumnChange { old: None, new: Some(lower(name)), declared }
+    let name = is_column(sql).then(|| lower(sql))?;
+    Some(ColumnChange { old: is_conditional.then(|| name.clone()), new: Some(name) })
 }
 
 #[cfg(test)]
@@ -311,9 +276,8 @@ mod tests {
             else {
                 panic!("{sql}")
             };
-            let one = |ColumnChange { old, new, declared }| {
-                let declared = declared.map(|it| format!(" {it:?}")).unwrap_or_default();
-                format!("{}>{}{declared}", old.unwrap_or_default(), new.unwrap_or_default())
+            let one = |ColumnChange { old, new }| {
+                format!("{}>{}", old.unwrap_or_default(), new.unwrap_or_default())
             };
             all.into_iter().map(one).collect::<Vec<_>>().join(", ")
         };
@@ -322,14 +286,14 @@ mod tests {
                 "CREATE TABLE t (`Key` UUID, n DECIMAL(4,2), period TIME (3), KEY time (n), \
                  PERIOD FOR p (a, b)) PARTITION BY LIST (n) (PARTITION p, PARTITION q)"
             ),
-            ">key Uuid, >n Other, >period Temporal(3)"
+            ">key, >n, >period"
         );
         assert_eq!(
             changes(
                 "ALTER TABLE t WAIT 1 ADD (a INET6, b DATETIME), ADD IF NOT EXISTS c UUID, DROP d, \
                  DROP KEY k, CHANGE COLUMN e f INET4, MODIFY IF EXISTS g INT, RENAME COLUMN h TO i"
             ),
-            ">a Inet6, >b Temporal(0), c>c, d>, e>f Inet4, g>g Other, h>i"
+            ">a, >b, c>c, d>, e>f, g>g, h>i"
         );
     }
 

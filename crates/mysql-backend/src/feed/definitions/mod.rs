@@ -1,66 +1,63 @@
-//! Supplies the facts about tables and stored programs that a binlog lacks, as of a feed's position.
+//! Supplies the facts about tables and stored programs that a binlog lacks, as of a reader's position (I31).
 //!
-//! A server knows only its current definitions. They count for an earlier record if the log shows no DDL since that
-//! changes them. Otherwise a column's type comes from the DDL before that record, or is unknown.
+//! The source's agent writes all definitions into the log (`record`), and readers follow the DDL from there (`tracked`).
+//! `lookup` fills the holes with later definitions, if the log `ahead` shows no DDL in between. `check` notices DDL
+//! that was not logged. From these come the `names` of a table map's columns, and the foreign `keys`.
 
+mod ahead;
+mod check;
 mod history;
+mod keys;
+mod lookup;
 mod names;
 mod question;
+mod record;
+mod server;
 mod tracked;
 
-use std::collections::HashMap;
 use std::fmt;
-use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
+use plimsoll_mysql::binlog::Event;
 use plimsoll_mysql::changes::defined::Defined;
+use plimsoll_mysql::changes::statement::is_dml;
 use plimsoll_mysql::changes::{Change, DeclaredColumns, Table, may_set_savepoint};
-use wal::{LogReader, Lsn};
+use wal::{Body, LogReader, Lsn};
 
-use self::history::{LastChanges, LoggedColumns};
+pub use self::check::{Checker, Comparison};
 pub(super) use self::history::{has_new_server, scan};
-use self::names::Names;
+use self::keys::CascadingKeys;
+use self::lookup::Lookup;
 pub use self::question::{Answer, Question, Scope};
+pub use self::record::to_records;
+use self::server::Server;
 pub use self::tracked::Tracked;
 use super::Tables;
 use super::monitor::Monitor;
 use crate::apply::sql::effect::{Ddl, DeclaredType, Effect, TableName};
+use crate::schema::{self, Context, Kind};
 
-/// After a failed attempt no server is asked for this long, since each attempt may wait for a timeout.
-const RETRY_AFTER: Duration = Duration::from_secs(60);
+/// An answer that was given without the server that it needed is withdrawn after so long.
+const PROVISIONAL_FOR: Duration = Duration::from_secs(1);
 
 /// Asks a server, and blocks its thread. `None` if none answers.
 pub type Ask = Arc<dyn Fn(&Question) -> Option<Answer> + Send + Sync>;
 
-/// One reader's view of the definitions. The default knows only the DDL that it is shown.
+/// One reader's view of the definitions. The default knows none.
 #[derive(Default)]
 pub struct Definitions {
-    ask: Option<Ask>,
-    log: Option<LogReader>,
-    /// The source is external, so the log has its definitions.
-    names_columns: bool,
-    /// The tables that a feed decodes, and what cancels its reads.
-    feed: OnceLock<(Tables, Monitor)>,
-    state: Mutex<State>,
-}
-
-#[derive(Default)]
-struct State {
-    /// The record that is being read.
-    position: Option<Lsn>,
-    /// Since the last DDL that may have changed them.
-    answers: HashMap<Question, Arc<Answer>>,
-    failed_at: Option<Instant>,
-    /// A precision or a definition was unknown while no server answered.
-    missed: bool,
-    later: LastChanges,
-    /// `later` has the DDL from the position up to here.
-    scanned: Option<Lsn>,
-    logged: LoggedColumns,
-    /// `logged` also has the DDL from before the first position.
-    has_earlier: bool,
-    names: Names,
+    server: Arc<Server>,
+    lookup: Option<Mutex<Lookup>>,
+    /// The tables that a feed decodes.
+    tables: OnceLock<Tables>,
+    // These three spare each transaction the lock.
+    /// The record that is being read, or 0.
+    position: AtomicU64,
+    generation: AtomicU64,
+    is_provisional: AtomicBool,
 }
 
 impl fmt::Debug for Definitions {
@@ -70,28 +67,54 @@ impl fmt::Debug for Definitions {
 }
 
 impl Definitions {
-    /// Without `ask`, only the DDL in `log` counts.
+    /// Without `ask`, only `log` counts, and columns whose names it lacks stay numbers.
     pub fn new(log: LogReader, ask: Option<Ask>) -> Definitions {
-        Definitions { ask, log: Some(log), ..Definitions::default() }
-    }
-
-    /// The same for the log of an external source: table maps without column names get them, or are an error.
-    pub fn naming_columns(self, names_columns: bool) -> Definitions {
-        Definitions { names_columns, ..self }
+        let server = Arc::new(Server::new(ask.clone()));
+        let lookup = Some(Mutex::new(Lookup::new(log, ask, Arc::clone(&server))));
+        Definitions { server, lookup, ..Definitions::default() }
     }
 
     /// Gives them to one feed, which decodes only these tables.
     pub(super) fn serve(&self, tables: Tables, monitor: Monitor) {
-        self.feed.get_or_init(|| (tables, monitor));
+        if self.tables.set(tables).is_ok() {
+            self.with(|lookup| lookup.checker.ahead.monitor = monitor);
+        }
     }
 
-    fn monitor(&self) -> Monitor {
-        self.feed.get().map(|(_, monitor)| monitor.clone()).unwrap_or_default()
+    /// Runs `work` at the position. `None` without a log.
+    fn with<T>(&self, work: impl FnOnce(&mut Lookup) -> T) -> Option<T> {
+        let mut lookup = self.lookup.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
+        lookup.checker.ahead.move_to(Lsn::new(self.position.load(Relaxed)).unwrap_or(Lsn::FIRST));
+        let result = work(&mut lookup);
+        if std::mem::take(&mut lookup.has_changed) {
+            self.generation.fetch_add(1, Relaxed);
+        }
+        self.is_provisional.store(lookup.provisional_since.is_some(), Relaxed);
+        Some(result)
+    }
+
+    /// Changes whenever an earlier answer about a table or the foreign keys may no longer hold.
+    pub fn generation(&self) -> u64 {
+        self.generation.load(Relaxed)
     }
 
     /// Call before the changes of each record are read.
     pub fn advance(&self, lsn: Lsn) {
-        self.state().position = Some(lsn);
+        self.position.store(lsn.get(), Relaxed);
+        if self.is_provisional.load(Relaxed) {
+            self.with(|lookup| {
+                if lookup.provisional_since.is_some_and(|it| it.elapsed() >= PROVISIONAL_FOR) {
+                    lookup.forget_answers();
+                }
+            });
+        }
+    }
+
+    /// Call with each record.
+    pub fn see(&self, body: &Body) {
+        if Lookup::is_concerned(body) {
+            self.with(|lookup| lookup.see(body));
+        }
     }
 
     /// Call with each change, before the next one is read.
@@ -102,68 +125,35 @@ impl Definitions {
         }
     }
 
+    /// The half of [`Definitions::follow`] for a server's answers.
     pub(super) fn follow_ddl(&self, ddl: &Ddl) {
-        let mut state = self.state();
-        state.logged.follow(ddl);
-        let names =
-            |name: &str| ddl.tables.iter().any(|it| it.1.to_lowercase() == name.to_lowercase());
-        state.answers.retain(|question, _| match (question, &ddl.effect) {
-            (Question::Programs, _) | (_, Effect::DropDatabase(_)) => false,
-            (_, Effect::None) => true,
-            (
-                Question::Columns(scope)
-                | Question::Cascades(scope)
-                | Question::Generated(scope)
-                | Question::Definition(scope),
-                _,
-            ) => scope.table.as_deref().is_some_and(|table| !names(table)),
-            (Question::Tables, _) => false,
-        });
+        self.server.follow(ddl);
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The half for the tracked definitions.
+    pub(super) fn track(&self, database: &str, text: &str, event: &Event) {
+        // CREATE TABLE ... SELECT in statement format is both.
+        if !is_dml(text, event) || Ddl::of(database, text, event).effect != Effect::None {
+            self.with(|lookup| lookup.follow((database, text), event));
+        }
     }
 
     /// Whether the last attempt to ask a server has failed.
     pub(super) fn is_unreachable(&self) -> bool {
-        self.state().failed_at.is_some()
+        self.server.is_unreachable()
     }
 
     /// A server's current answer.
     pub(super) fn ask(&self, question: &Question) -> Option<Arc<Answer>> {
-        let mut state = self.state();
-        if let Some(answer) = state.answers.get(question) {
-            return Some(Arc::clone(answer));
-        }
-        if state.failed_at.is_some_and(|at| at.elapsed() < RETRY_AFTER) {
-            return None;
-        }
-        let answer = self.ask.as_ref()?(question).map(Arc::new);
-        let is_dated = answer.as_ref().is_some_and(|answer| answer.through.is_some());
-        state.failed_at = (!is_dated).then(Instant::now);
-        if is_dated {
-            state.answers.extend(answer.clone().map(|answer| (question.clone(), answer)));
-        }
-        answer
-    }
-
-    /// The DDL after the position that `answer` may reflect. `None` if the log cannot show it.
-    fn later(&self, answer: &Answer) -> Option<MutexGuard<'_, State>> {
-        let (mut state, through) = (self.state(), answer.through?);
-        let from = Lsn::after(state.scanned.max(state.position));
-        history::read(self.log.as_ref()?, from..=through, &self.monitor(), |lsn, seen| {
-            state.later.see(lsn, &seen);
-            ControlFlow::Continue(())
-        })
-        .ok()?;
-        state.scanned = state.scanned.max(Some(through));
-        Some(state)
+        self.server.ask(question)
     }
 
     /// Whether what `answer` says about the column, or else the whole table, was true at the position.
     pub(super) fn held(&self, answer: &Answer, table: &TableName, column: Option<&str>) -> bool {
-        self.later(answer).is_some_and(|state| state.later.of(table, column) <= state.position)
+        let name = Context::default().table_name(&table.0, &table.1);
+        let keeps =
+            |through| self.with(|lookup| lookup.checker.ahead.keeps(&name, column, through));
+        answer.through.and_then(keeps).unwrap_or(false)
     }
 
     /// Whether DDL after the position has dropped or renamed a table or database that `matches` accepts. True if that
@@ -173,56 +163,60 @@ impl Definitions {
         answer: &Answer,
         matches: impl Fn(&str, Option<&str>) -> bool,
     ) -> bool {
-        let Some(state) = self.later(answer) else { return true };
-        state.later.dropped.iter().any(|(database, table)| matches(database, table.as_deref()))
+        let dropped = self.with(|lookup| {
+            let ahead = &mut lookup.checker.ahead;
+            ahead.scan(answer.through?)?;
+            Some(ahead.dropped().any(|(database, table)| matches(database, table)))
+        });
+        dropped.flatten().unwrap_or(true)
     }
 
-    fn columns(&self, table: &TableName) -> Option<Arc<Answer>> {
-        self.ask(&Question::Columns(Scope::table(&table.0, &table.1)))
+    /// The name under which the schema has a table.
+    pub(super) fn fold(&self, database: &str, table: &str) -> schema::TableName {
+        let folded = self.with(|lookup| lookup.fold(database, table));
+        folded.unwrap_or_else(|| Context::default().table_name(database, table))
+    }
+
+    /// Each foreign key with CASCADE or SET NULL that has an effect at the position, with its child table and the
+    /// collation of each child column, if that is text and known. `None` if a selected table's keys are not known.
+    pub(super) fn cascading_keys(&self) -> Option<CascadingKeys> {
+        let is_wanted = |name: &schema::TableName| {
+            self.tables.get().is_none_or(|tables| tables.wants_name(&name.database, &name.name))
+        };
+        self.with(|lookup| lookup.cascading_keys(is_wanted))?
+    }
+
+    /// The definition that goes with a table map. For lack of that, it is a server's current one.
+    pub(super) fn table(&self, logged: &Table) -> Option<schema::Table> {
+        self.with(|lookup| lookup.closest(logged))?
     }
 
     /// The type that the column had at the position. `column` is `@n` if the binlog has no names.
     pub(super) fn declared(&self, table: &TableName, column: &str) -> Option<DeclaredType> {
-        let column = column.to_lowercase();
-        let current = self.columns(table).and_then(|answer| {
-            let mut rows = rows_of(&answer, table);
-            let number = column.strip_prefix('@').and_then(|number| number.parse::<usize>().ok());
-            let (row, column) = match number {
-                Some(number) => (rows.nth(number.checked_sub(1)?)?, None),
-                None => (rows.find(|row| row[0].to_lowercase() == column)?, Some(&*column)),
-            };
-            self.held(&answer, table, column).then(|| DeclaredType::of(&row[1]))
-        });
-        current.or_else(|| self.logged(table, &column))
-    }
-
-    fn logged(&self, table: &TableName, column: &str) -> Option<DeclaredType> {
-        let mut state = self.state();
-        if state.logged.get(table, column).is_none()
-            && !std::mem::replace(&mut state.has_earlier, true)
-        {
-            let (log, mut earlier) = (self.log.as_ref()?, LoggedColumns::default());
-            let records = log.first_lsn()?..=state.position?.previous()?;
-            scan(log, records, &self.monitor(), |_, ddl| earlier.follow(ddl)).ok()?;
-            state.logged.merge(earlier);
-        }
-        state.logged.get(table, column)
+        Some(match self.with(|lookup| lookup.kind(&table.0, &table.1, column))?? {
+            Kind::Uuid => DeclaredType::Uuid,
+            Kind::Inet4 => DeclaredType::Inet4,
+            Kind::Inet6 => DeclaredType::Inet6,
+            Kind::Time(digits) | Kind::Datetime(digits) | Kind::Timestamp(digits) => {
+                DeclaredType::Temporal(digits)
+            }
+            _ => DeclaredType::Other,
+        })
     }
 
     fn digits(&self, database: &str, table: &str, column: &str) -> Option<u8> {
         match self.declared(&(database.to_owned(), table.to_owned()), column) {
             Some(DeclaredType::Temporal(digits)) => Some(digits),
             _ => {
-                let mut state = self.state();
-                state.missed = state.failed_at.is_some();
+                self.with(|lookup| lookup.missed = self.server.is_unreachable());
                 None
             }
         }
     }
 
-    /// Whether a server might have known the precision that was last missing.
+    /// Whether a server might have known the precision or the definition that was last missing.
     pub(super) fn take_missed(&self) -> bool {
-        std::mem::take(&mut self.state().missed)
+        self.with(|lookup| std::mem::take(&mut lookup.missed)).unwrap_or(false)
     }
 
     /// Whether a trigger or stored function may set this savepoint.
@@ -239,27 +233,13 @@ impl Definitions {
     }
 }
 
-/// The two values after the database and table, in each of this table's rows. `information_schema` may also return
-/// those of a table whose name differs in case.
-pub(super) fn rows_of<'a>(
-    answer: &'a Answer,
-    (database, table): &'a TableName,
-) -> impl Iterator<Item = &'a [String; 2]> {
-    answer.rows.iter().filter_map(move |row| match row.split_first_chunk()? {
-        ([one, other], rest) if one == database && other == table => rest.first_chunk(),
-        _ => None,
-    })
-}
-
 impl DeclaredColumns for Definitions {
     fn is_declared(&self, table: &Table, column: &str) -> bool {
-        let name = (table.database.clone(), table.name.clone());
-        self.columns(&name)
-            .is_some_and(|answer| rows_of(&answer, &name).any(|row| row[0] == column))
+        self.table(table).is_some_and(|table| table.position(column).is_some())
     }
 
     fn define(&self, logged: &Table) -> Result<Option<Arc<Defined>>, String> {
-        self.name_columns(logged)
+        self.with(|lookup| lookup.define(logged)).unwrap_or(Ok(None))
     }
 
     fn fraction(&self, database: &str, table: &str, column: &str) -> u8 {
@@ -271,7 +251,7 @@ impl DeclaredColumns for Definitions {
     }
 
     fn wants_rows(&self, database: &str, table: &str) -> bool {
-        self.feed.get().is_none_or(|(tables, _)| tables.wants_name(database, table))
+        self.tables.get().is_none_or(|tables| tables.wants_name(database, table))
     }
 }
 
@@ -280,7 +260,8 @@ mod tests {
     use super::*;
 
     fn asking(ask: impl Fn() -> Option<Answer> + Send + Sync + 'static) -> Definitions {
-        Definitions { ask: Some(Arc::new(move |_| ask())), ..Definitions::default() }
+        let server = Arc::new(Server::new(Some(Arc::new(move |_| ask()))));
+        Definitions { server, ..Definitions::default() }
     }
 
     fn finds(programs: &[[&str; 2]]) -> bool {

@@ -1,135 +1,213 @@
 //! Names the columns of a table map that lacks them (I31).
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
-use plimsoll_mysql::binlog::Event;
-use plimsoll_mysql::changes::Table;
 use plimsoll_mysql::changes::defined::Defined;
-use plimsoll_mysql::changes::statement::is_dml;
-use wal::Body;
+use plimsoll_mysql::changes::{self, Detail};
 
-use super::tracked::Tracked;
-use super::{Definitions, Question, Scope, has_new_server};
-use crate::apply::sql::effect::TableName;
-use crate::schema::{self, Context, RowDefinition, StoredLabel, is_system_database};
+use super::check::{Comparison, Difference, is_kept, is_same};
+use super::lookup::{Lookup, has_names_of};
+use super::tracked::UNKNOWN_CHARSET;
+use super::{Question, Scope};
+use crate::schema::{Kind, RowDefinition, Table, TableName, is_system_database};
 
-/// What is known at the position.
-#[derive(Default)]
-pub(super) struct Names {
-    /// From the first table map without names on.
-    tracked: Option<Tracked>,
-    /// Since the last DDL.
-    tables: HashMap<TableName, RowDefinition>,
+const UNKNOWN: &str = "its definition at this position is not known";
+const AMBIGUOUS: &str = "its definition was changed without a statement in the binlog, and the row may be from before \
+                         or after that";
+
+/// Which definition a row has, where the table was changed without a statement in the log.
+#[derive(Debug, PartialEq, Eq)]
+enum Choice {
+    Followed,
+    Later,
+    Neither,
 }
 
-/// Where a definition is looked for, in this order.
-#[derive(Clone, Copy)]
-enum Origin {
-    Tracked,
-    EarlierRecord,
-    Server,
-    LaterRecord,
-    /// From before a failover.
-    Inherited,
+/// `fits` says whether the table map allows a definition. [pure]
+fn choose(
+    followed: &Table,
+    difference: &Difference,
+    is_inherited: bool,
+    fits: impl Fn(&Table) -> bool,
+) -> Choice {
+    let Difference { table: later, is_next, is_older, changes_count, .. } = difference;
+    match (fits(followed), (*is_next || *is_older) && fits(later)) {
+        (false, true) => Choice::Later,
+        (true, true) if *is_older || is_inherited || is_kept(followed, later) => Choice::Later,
+        (true, false) if !*is_older && (*is_next || *changes_count) => Choice::Followed,
+        _ => Choice::Neither,
+    }
 }
 
-impl Definitions {
-    /// Call with each statement, before the next change is read.
-    pub(in crate::feed) fn track(&self, database: &str, text: &str, event: &Event) {
-        if !self.names_columns || is_dml(text, event) {
-            return;
-        }
-        let state = &mut *self.state();
-        state.names.tables.clear();
-        if let Some((tracked, lsn)) = state.names.tracked.as_mut().zip(state.position) {
-            tracked.follow(lsn, (database, text), event);
-        }
-    }
+/// # Errors
+/// Why the table map does not allow the definition.
+fn fit(
+    table: &Table,
+    logged: &changes::Table,
+    mariadb: bool,
+) -> Result<(RowDefinition, Arc<Defined>), String> {
+    let is_unknown =
+        |kind: &Kind| matches!(kind, Kind::Text { charset, .. } if charset == UNKNOWN_CHARSET);
+    let definition = RowDefinition::of(table, mariadb)
+        .filter(|_| !table.columns.iter().any(|column| is_unknown(&column.kind)))
+        .ok_or(UNKNOWN)?;
+    definition.fit(logged).map(|defined| (definition, defined))
+}
 
-    /// Call with each record that is no transaction.
-    pub(in crate::feed) fn see(&self, body: &Body) {
-        if self.names_columns && (has_new_server(body) || schema::is_record(body)) {
-            let state = &mut *self.state();
-            (state.names, state.failed_at) = (Names::default(), None);
-            state.answers.clear();
-        }
-    }
+/// Whether even a table map with names does not say enough about the column's type on MariaDB.
+fn needs_type(column: &changes::Column) -> bool {
+    matches!(column.kind.code, 7 | 11 | 12)
+        || matches!(&*column.sql_type(), "binary(4)" | "binary(16)")
+}
 
-    pub(super) fn name_columns(&self, logged: &Table) -> Result<Option<Arc<Defined>>, String> {
-        if !self.names_columns || is_system_database(&logged.database) {
+impl Lookup {
+    /// As [`changes::DeclaredColumns::define`].
+    pub fn define(&mut self, logged: &changes::Table) -> Result<Option<Arc<Defined>>, String> {
+        if logged.detail == Detail::Full {
+            self.check_types(logged);
             return Ok(None);
         }
-        let name = (logged.database.clone(), logged.name.clone());
-        if let Some(Ok(defined)) = self.state().names.tables.get(&name).map(|it| it.fit(logged)) {
+        let name = self.fold(&logged.database, &logged.name);
+        let known = self.named.get(&name).filter(|(id, _)| *id == logged.id());
+        if let Some(Ok(defined)) = known.map(|(_, definition)| definition.fit(logged)) {
             return Ok(Some(defined));
         }
-        let mut why = "its definition at this position is not known".to_owned();
-        // The one that fits with the fewest unknown labels.
-        let mut found: Option<(usize, RowDefinition, Arc<Defined>)> = None;
-        for origin in [
-            Origin::Tracked,
-            Origin::EarlierRecord,
-            Origin::Server,
-            Origin::LaterRecord,
-            Origin::Inherited,
-        ] {
-            if found.is_some() && matches!(origin, Origin::EarlierRecord) {
-                continue;
+        // Unlogged DDL may have outdated it.
+        self.server.forget(&Question::Definition(Scope::of(&name)));
+        let may_stay_unnamed = !self.server.exists()
+            || is_system_database(&name.database)
+            || self.checker.ahead.is_before_log();
+        let mariadb = self.tracked().context().mariadb;
+        self.missed = false;
+        let found = self.settle(&name, logged, !may_stay_unnamed);
+        match found.and_then(|table| fit(&self.with_labels(table), logged, mariadb)) {
+            Ok((definition, defined)) => {
+                self.named.insert(name, (logged.id(), definition));
+                Ok(Some(defined))
             }
-            let Some(definition) = self.definition(origin, &name) else { continue };
-            match definition.fit(logged) {
-                Ok(defined) => {
-                    let unknown = definition.unknown_labels();
-                    if found.as_ref().is_none_or(|(fewest, ..)| unknown < *fewest) {
-                        found = Some((unknown, definition, defined));
-                    }
-                    if unknown == 0 {
-                        break;
-                    }
-                }
-                Err(misfit) => why = misfit,
-            }
+            Err(_) if may_stay_unnamed => Ok(None),
+            Err(why) => Err(format!(
+                "a row of {} without column names ({why}; delete the consumer or the state directory, and start \
+                 again with --snapshot)",
+                logged.display()
+            )),
         }
-        if let Some((_, definition, defined)) = found {
-            self.state().names.tables.insert(name, definition);
-            return Ok(Some(defined));
-        }
-        let mut state = self.state();
-        state.missed = state.failed_at.is_some();
-        Err(format!(
-            "a row of {} without column names ({why}; take a new snapshot, and set \
-             binlog_row_metadata=FULL if the source has that)",
-            logged.display()
-        ))
     }
 
-    fn definition(&self, origin: Origin, table: &TableName) -> Option<RowDefinition> {
-        let (log, position) = (self.log.as_ref()?, self.state().position?);
-        match origin {
-            Origin::Tracked => {
-                self.state().names.tracked.as_ref().filter(|it| !it.is_inherited)?.table(table)
+    /// The definition that the rows of this table map have.
+    fn settle(
+        &mut self,
+        name: &TableName,
+        logged: &changes::Table,
+        may_wait: bool,
+    ) -> Result<Table, String> {
+        let (id, has_server, tracked) = (logged.id(), self.server.exists(), self.tracked());
+        let (mariadb, is_inherited) = (tracked.context().mariadb, tracked.is_inherited);
+        // Only then is the source about to record the definitions.
+        let may_wait = may_wait && (!tracked.is_recorded || tracked.has_doubts());
+        let fits = |table: &Table| fit(table, logged, mariadb).is_ok();
+        // What was learned from DDL alone needs a server to check it.
+        let followed = tracked.table(name).filter(|_| has_server || tracked.is_recorded);
+        let mut found = Err(UNKNOWN.to_owned());
+        if let Some(followed) = followed {
+            let comparison = self.compare(id, &followed);
+            if let Comparison::Differs(difference) = comparison {
+                return match choose(&followed, &difference, is_inherited, fits) {
+                    Choice::Followed => {
+                        self.checker.accept(id, &followed);
+                        Ok(followed)
+                    }
+                    Choice::Later => {
+                        self.checker.accept(id, &difference.table);
+                        self.adopt(difference.table.clone(), difference.through);
+                        Ok(difference.table)
+                    }
+                    Choice::Neither => {
+                        self.missed = !difference.is_settled;
+                        let misfit = fit(&followed, logged, mariadb).err();
+                        Err(misfit.unwrap_or_else(|| AMBIGUOUS.to_owned()))
+                    }
+                };
             }
-            Origin::EarlierRecord => {
-                let tracked = Tracked::before(log, position, table, &self.monitor()).ok()??;
-                self.state().names.tracked = Some(tracked);
-                self.definition(Origin::Tracked, table)
+            found = fit(&followed, logged, mariadb).map(|_| followed);
+            // After a failover, any server's definition takes precedence over an unchecked one.
+            if found.is_ok() && !(is_inherited && matches!(comparison, Comparison::Unchecked)) {
+                return found;
             }
-            Origin::Inherited => self.state().names.tracked.as_ref()?.table(table),
-            Origin::Server => {
-                let answer = self.ask(&Question::Definition(Scope::table(&table.0, &table.1)))?;
-                let ([flavor, sql], more) = answer.rows.first()?.split_first_chunk()?;
-                let context = Context { mariadb: flavor == "MariaDB", ..Context::default() };
-                let name = context.table_name(&table.0, &table.1);
-                let mut read = schema::read_definition(&context, name, sql.as_bytes()).ok()?;
-                // An older build sends none.
-                let labels: Option<Vec<StoredLabel>> =
-                    more.first().and_then(|json| serde_json::from_str(json).ok());
-                schema::restore_labels(&mut read, &labels.unwrap_or_default());
-                RowDefinition::of(&read, context.mariadb)
-                    .filter(|_| self.held(&answer, table, None))
-            }
-            Origin::LaterRecord => Tracked::after(log, position, table, &self.monitor()).ok()?,
         }
+        let mut later = self.later(name, fits);
+        if later.is_none() && found.is_err() && may_wait && self.await_record() {
+            later = self.later(name, fits);
+        }
+        self.missed = later.is_none() && found.is_err() && self.server.is_unreachable();
+        later.map_or(found, Ok)
+    }
+
+    /// With as many of its ENUM and SET labels as can be known.
+    fn with_labels(&mut self, mut table: Table) -> Table {
+        let unknown =
+            |table: &Table| RowDefinition::of(table, false).map_or(0, |it| it.unknown_labels());
+        loop {
+            let count = unknown(&table);
+            let is_better = |other: &Table| unknown(other) < count && is_same(&table, other);
+            let better = if count > 0 { self.later(&table.name, is_better) } else { None };
+            let Some(better) = better else { return table };
+            table = better;
+        }
+    }
+
+    /// Keeps [`Lookup::kind`] from answering with a type that unlogged DDL has changed.
+    fn check_types(&mut self, logged: &changes::Table) {
+        if !self.server.exists()
+            || !logged.columns.iter().any(needs_type)
+            || !self.tracked().context().mariadb
+        {
+            return;
+        }
+        let name = self.fold(&logged.database, &logged.name);
+        let Some(followed) = self.tracked().table(&name) else { return };
+        let Comparison::Differs(difference) = self.compare(logged.id(), &followed) else { return };
+        if difference.is_next && has_names_of(&difference.table, logged) {
+            self.checker.accept(logged.id(), &difference.table);
+            self.adopt(difference.table, difference.through);
+        } else {
+            self.checker.accept(logged.id(), &followed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wal::Lsn;
+
+    use super::*;
+    use crate::schema::{Context, read_definition};
+
+    fn table(body: &str) -> Table {
+        let sql = format!("CREATE TABLE t ({body}) DEFAULT CHARSET=utf8mb4");
+        read_definition(&Context::default(), TableName::default(), sql.as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn a_row_that_fits_both_definitions_needs_evidence() {
+        let followed = table("a int, b int");
+        // The row has `count` columns.
+        let choice = |later: &str, count: usize, (is_next, is_older), is_inherited| {
+            let table = table(later);
+            let changes_count = table.columns.len() != 2;
+            let (through, is_settled) = (Lsn::FIRST, true);
+            let difference =
+                Difference { table, through, is_settled, is_next, is_older, changes_count };
+            choose(&followed, &difference, is_inherited, |it: &Table| it.columns.len() == count)
+        };
+        let (swapped, wider) = ("b int, a int", "a int, b int, c int");
+        assert_eq!(choice(swapped, 2, (true, false), false), Choice::Neither);
+        assert_eq!(choice(swapped, 2, (false, false), false), Choice::Neither);
+        assert_eq!(choice(swapped, 2, (true, true), false), Choice::Later);
+        assert_eq!(choice(swapped, 2, (true, false), true), Choice::Later);
+        assert_eq!(choice(wider, 2, (true, false), false), Choice::Followed);
+        assert_eq!(choice(wider, 2, (false, false), false), Choice::Followed);
+        assert_eq!(choice(wider, 3, (true, false), false), Choice::Later);
+        assert_eq!(choice(wider, 3, (false, false), false), Choice::Neither);
     }
 }

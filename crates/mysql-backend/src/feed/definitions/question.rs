@@ -5,10 +5,15 @@ use serde::{Deserialize, Serialize};
 use wal::Lsn;
 
 use crate::feed::labels;
+use crate::schema::{self, Context, StoredLabel, Table, TableName};
 use crate::snapshot::quoted;
 
 const UNKNOWN_DATABASE: u16 = 1049;
 const UNKNOWN_TABLE: u16 = 1146;
+const TABLE_DENIED: u16 = 1142;
+const LOCK_WAIT_TIMEOUT: u16 = 1205;
+/// DDL keeps a table's definition locked while it commits.
+const LOCK_ATTEMPTS: u32 = 8;
 
 /// The tables that a question is about. `None` means all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -32,9 +37,17 @@ pub enum Question {
     /// For each foreign key with CASCADE or SET NULL: database, table, name, and the parent's database and table.
     Cascades(Scope),
     /// For the AUTO_INCREMENT column and each virtual one, in order: database, table, column and expression.
+    /// Only agents of 0.3.0 ask it.
     Generated(Scope),
     /// The server's flavor, the CREATE TABLE of one table, and the labels that this alters, as JSON. No row if it does not exist.
     Definition(Scope),
+    /// The same from the source alone, which does not wait for the log to give [`Answer::through`].
+    Current(Scope),
+    /// Nothing but [`Answer::through`], from the source.
+    End,
+    /// Tells the source that a table is not as the log says, so that it records the definitions again. The row has the
+    /// second in which the table was last altered or renamed. Only MariaDB's InnoDB tells that.
+    Differs(Scope),
 }
 
 /// A server's rows for a [`Question`].
@@ -47,7 +60,24 @@ pub struct Answer {
     pub through: Option<Lsn>,
 }
 
+impl Answer {
+    /// From the answer to [`Question::Definition`] or [`Question::Current`].
+    pub(super) fn table(&self, context: &Context, name: &TableName) -> Option<Table> {
+        let ([_, sql], more) = self.rows.first()?.split_first_chunk()?;
+        let mut table = schema::read_definition(context, name.clone(), sql.as_bytes()).ok()?;
+        // An older build sends none.
+        let labels: Option<Vec<StoredLabel>> =
+            more.first().and_then(|json| serde_json::from_str(json).ok());
+        schema::restore_labels(&mut table, &labels.unwrap_or_default());
+        Some(table)
+    }
+}
+
 impl Scope {
+    pub(super) fn of(table: &TableName) -> Scope {
+        Scope::table(&table.database, &table.name)
+    }
+
     pub(in crate::feed) fn table(database: &str, table: &str) -> Scope {
         Scope { database: Some(database.to_owned()), table: Some(table.to_owned()) }
     }
@@ -62,6 +92,11 @@ impl Scope {
 }
 
 impl Question {
+    /// Whether a replica's answer is of no use. In a rolling schema change it has other definitions.
+    pub fn is_for_source(&self) -> bool {
+        matches!(self, Question::Current(_) | Question::End | Question::Differs(_))
+    }
+
     /// The rows of its answer.
     pub async fn ask(&self, session: &mut Session) -> Result<Vec<Vec<String>>, server::Error> {
         if let Question::Cascades(Scope { database: Some(database), table: Some(table) }) = self {
@@ -69,22 +104,34 @@ impl Question {
             let probe = format!("SELECT 1 FROM {}.{} LIMIT 0", quoted(database), quoted(table));
             let _ = session.rows(probe).await;
         }
-        let rows = session.catalog_rows(self.sql()).await;
-        if let Question::Definition(Scope { database, table }) = self {
-            let sql = match rows {
-                Err(error) if matches!(error.number(), Some(UNKNOWN_DATABASE | UNKNOWN_TABLE)) => {
-                    None
-                }
-                rows => rows?.first().map(|row| text(row, 1)),
-            };
-            let Some(sql) = sql else { return Ok(Vec::new()) };
-            let [database, table] = [database, table].map(|it| it.as_deref().unwrap_or_default());
-            let labels = Box::pin(labels::read(session, (database, table), sql.as_bytes())).await?;
-            let labels = serde_json::to_string(&labels).unwrap_or_default();
-            return Ok(vec![vec![session.flavor().to_string(), sql, labels]]);
+        if let Question::Definition(scope) | Question::Current(scope) = self {
+            return Box::pin(self.definition(session, scope)).await;
         }
-        let rows = rows?;
+        let rows = session.catalog_rows(self.sql()).await?;
         Ok(rows.iter().map(|row| (0..row.len()).map(|at| text(row, at)).collect()).collect())
+    }
+
+    async fn definition(
+        &self,
+        session: &mut Session,
+        Scope { database, table }: &Scope,
+    ) -> Result<Vec<Vec<String>>, server::Error> {
+        let mut attempts = 1;
+        let rows = loop {
+            match session.rows(self.sql()).await {
+                Ok(rows) => break rows,
+                Err(error) => match error.number() {
+                    Some(UNKNOWN_DATABASE | UNKNOWN_TABLE | TABLE_DENIED) => return Ok(Vec::new()),
+                    Some(LOCK_WAIT_TIMEOUT) if attempts < LOCK_ATTEMPTS => attempts += 1,
+                    _ => return Err(error),
+                },
+            }
+        };
+        let Some(sql) = rows.first().map(|row| text(row, 1)) else { return Ok(Vec::new()) };
+        let [database, table] = [database, table].map(|it| it.as_deref().unwrap_or_default());
+        let labels = Box::pin(labels::read(session, (database, table), sql.as_bytes())).await?;
+        let labels = serde_json::to_string(&labels).unwrap_or_default();
+        Ok(vec![vec![session.flavor().to_string(), sql, labels]])
     }
 
     fn sql(&self) -> String {
@@ -101,10 +148,17 @@ impl Question {
                 UNION ALL SELECT SCHEMA_NAME,'' FROM information_schema.SCHEMATA"
                     .to_owned()
             }
-            Question::Definition(Scope { database, table }) => {
+            Question::Definition(Scope { database, table })
+            | Question::Current(Scope { database, table }) => {
                 let [database, table] = [database, table].map(|it| quoted(it.as_deref().unwrap_or_default()));
                 format!("SHOW CREATE TABLE {database}.{table}")
             }
+            Question::End => "SELECT 1 LIMIT 0".to_owned(),
+            Question::Differs(scope) => format!(
+                "SELECT UNIX_TIMESTAMP(CREATE_TIME) FROM information_schema.TABLES WHERE ENGINE='InnoDB' \
+                 AND @@version LIKE '%MariaDB%'{}",
+                scope.condition("TABLE_SCHEMA")
+            ),
             Question::Columns(scope) => format!(
                 "SELECT TABLE_SCHEMA,TABLE_NAME,COLUMN_NAME,LEFT(COLUMN_TYPE,40) FROM \
                  information_schema.COLUMNS WHERE TRUE{} ORDER BY ORDINAL_POSITION",

@@ -97,10 +97,6 @@ impl Lines {
         options: &Options,
         cursor: Option<Cursor>,
     ) -> Result<(Lines, Vec<Table>), Error> {
-        if !session.is_external() && !export::logs_column_names(session).await? {
-            let why = "a snapshot needs binlog_row_metadata=FULL, or later changes would lack its column names";
-            return Err(Error::Refused(why.to_owned()));
-        }
         let Catalog { mut databases, mut tables, .. } = catalog;
         databases.retain(|database| options.tables.wants_database(&database.name));
         tables.retain(|table| options.tables.wants_name(&table.database, &table.name));

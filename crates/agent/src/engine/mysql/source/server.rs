@@ -131,6 +131,7 @@ impl Mysql {
             Box::pin(commits::watch(parts.shared.clone(), probe)),
             Box::pin(self.rotation.clone().run(parts.clone(), server.clone(), progress.clone())),
             Box::pin(self.publish()),
+            Box::pin(self.recorder().run_in_service()),
             Box::pin(self.executed.clone().recover(parts.clone(), server.clone())),
             Box::pin(enable_writes::open(
                 parts.clone(),
@@ -156,11 +157,7 @@ impl Mysql {
             uuid: uuid.to_owned(),
             moved: moved.clone(),
         };
-        let recorder = Recorder {
-            parts: parts.snapshot(),
-            server: server.clone(),
-            outbox: self.definitions.clone(),
-        };
+        let recorder = self.recorder();
         let (mut view, publish) = (parts.view.clone(), self.publish());
         let has_replica = |view: &Option<View>| {
             view.iter().flat_map(|view| &view.members).filter(|it| it.has_server).count() > 1
@@ -179,6 +176,10 @@ impl Mysql {
                 Err(error::source_moved())
             }),
         ]
+    }
+
+    fn recorder(&self) -> Recorder {
+        Recorder::new(&self.parts, &self.server.connection, self.definitions.clone())
     }
 
     fn publish(&self) -> impl Future<Output = Result<(), Error>> + use<> {

@@ -2,15 +2,16 @@
 //!
 //! New ones are recorded only at the binlog's end, which a backlog on a small disk reaches much later.
 
-use std::ops::ControlFlow;
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use wal::{Disk, LogReader, Lsn};
 
-use super::{Seen, Tracked, read};
+use super::Tracked;
 use crate::feed::Error;
+use crate::feed::definitions::record;
 use crate::feed::monitor::Monitor;
-use crate::schema::{self, Context, Schema, Table};
+use crate::schema::{Context, ExportedTable, Schema, Table, TableName};
 
 /// In the log's directory.
 const FILE: &str = "definitions.json";
@@ -20,10 +21,29 @@ const FILE: &str = "definitions.json";
 struct Saved {
     context: Context,
     tables: Vec<Table>,
+    unparsed: Vec<(TableName, ExportedTable)>,
+    unknown_keys: BTreeSet<TableName>,
     at: Lsn,
     read_until: Option<Lsn>,
     has_doubts: bool,
+    is_recorded: bool,
     is_inherited: bool,
+}
+
+impl From<Tracked> for Saved {
+    fn from(tracked: Tracked) -> Saved {
+        Saved {
+            context: tracked.schema.context,
+            tables: tracked.schema.tables.into_values().collect(),
+            unparsed: tracked.unparsed.into_iter().collect(),
+            unknown_keys: tracked.unknown_keys,
+            at: tracked.at,
+            read_until: tracked.read_until,
+            has_doubts: tracked.has_doubts,
+            is_recorded: tracked.is_recorded,
+            is_inherited: tracked.is_inherited,
+        }
+    }
 }
 
 impl Tracked {
@@ -35,10 +55,7 @@ impl Tracked {
     pub fn save(log: &LogReader, through: Lsn, until: Lsn) -> Result<(), wal::Error> {
         let path = log.dir().join(FILE);
         if let Ok(Some(tracked)) = Tracked::newest(log, through, until) {
-            let Tracked { schema, at, read_until, has_doubts, is_inherited } = tracked;
-            let (context, tables) = (schema.context, schema.tables.into_values().collect());
-            let saved = Saved { context, tables, at, read_until, has_doubts, is_inherited };
-            let json = serde_json::to_vec(&saved);
+            let json = serde_json::to_vec(&Saved::from(tracked));
             if json.is_ok_and(|json| Disk::system().replace(&path, &json).is_ok()) {
                 return Ok(());
             }
@@ -54,62 +71,47 @@ impl Tracked {
     /// At `position`, from the newest definitions that were read before it.
     fn newest(log: &LogReader, position: Lsn, until: Lsn) -> Result<Option<Tracked>, Error> {
         let (first, monitor) = (log.first_lsn().unwrap_or(Lsn::FIRST), Monitor::default());
-        let mut newest = None;
-        read(log, first..=until.max(position), &monitor, |_, seen| {
-            if let Seen::Definitions(body) = seen
-                && let Some(export) = schema::from_record(body)
-                && export.lsn.next() >= first
-                && export.lsn <= position
+        for lsn in record::find(log, first..=until.max(position), &monitor)?.into_iter().rev() {
+            if let Some(export) = record::read(log, lsn, &monitor)?.filter(|it| it.lsn <= position)
             {
-                newest = Some(export);
+                let mut tracked = Tracked::new(export);
+                let is_whole = !tracked.has_doubts;
+                tracked.advance(log, position, &monitor)?;
+                if !is_whole && let Some(older) = Tracked::before(log, position, &monitor) {
+                    tracked.complete(older);
+                }
+                return Ok(Some(tracked));
             }
-            ControlFlow::Continue(())
-        })?;
-        match newest {
-            Some(export) => Tracked::at(log, &export, position, &monitor),
-            None => Tracked::saved(log, position, &monitor),
         }
+        Tracked::saved(log, position, &monitor)
     }
 
     /// At `position`, from the file.
-    fn saved(log: &LogReader, position: Lsn, monitor: &Monitor) -> Result<Option<Tracked>, Error> {
+    pub(super) fn saved(
+        log: &LogReader,
+        position: Lsn,
+        monitor: &Monitor,
+    ) -> Result<Option<Tracked>, Error> {
         // Before the file is read, which is written before records are deleted.
         let deleted = log.first_lsn().and_then(Lsn::previous);
         let json = Disk::system().read(&log.dir().join(FILE))?;
         let saved = json.and_then(|json| serde_json::from_slice::<Saved>(&json).ok());
         let Some(saved) = saved else { return Ok(None) };
-        let Saved { context, tables, at, read_until, has_doubts, is_inherited } = saved;
-        let at = deleted.map_or(at, |deleted| deleted.max(at));
+        let at = deleted.map_or(saved.at, |deleted| deleted.max(saved.at));
         if at > position {
             return Ok(None);
         }
-        let tables = tables.into_iter().map(|table| (table.name.clone(), table)).collect();
-        let schema = Schema { context, tables };
-        let mut tracked = Tracked { schema, at, read_until, has_doubts, is_inherited };
+        let tables = saved.tables.into_iter().map(|table| (table.name.clone(), table)).collect();
+        let mut tracked = Tracked {
+            schema: Schema { context: saved.context, tables },
+            unparsed: saved.unparsed.into_iter().collect(),
+            unknown_keys: saved.unknown_keys,
+            at,
+            read_until: saved.read_until,
+            has_doubts: saved.has_doubts,
+            is_recorded: saved.is_recorded,
+            is_inherited: saved.is_inherited,
+        };
         tracked.advance(log, position, monitor).map(|()| Some(tracked))
-    }
-
-    /// As [`Tracked::recorded`], with the file as the oldest record.
-    pub(in crate::feed::definitions) fn before(
-        log: &LogReader,
-        position: Lsn,
-        table: &super::TableName,
-        monitor: &Monitor,
-    ) -> Result<Option<Tracked>, Error> {
-        let is_certain = |tracked: &Tracked| tracked.table(table).is_some();
-        loop {
-            let first = log.first_lsn();
-            let found = Tracked::recorded(log, position, table, monitor).and_then(|recorded| {
-                if recorded.as_ref().is_some_and(is_certain) {
-                    return Ok(recorded);
-                }
-                let saved = Tracked::saved(log, position, monitor)?;
-                Ok(saved.filter(|saved| recorded.is_none() || is_certain(saved)).or(recorded))
-            });
-            // Retention may have deleted what was being read.
-            if found.is_ok() || log.first_lsn() == first {
-                return found;
-            }
-        }
     }
 }

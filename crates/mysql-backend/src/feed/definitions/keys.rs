@@ -1,0 +1,76 @@
+//! Lists the foreign keys that change rows, as of a reader's position.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use wal::Lsn;
+
+use super::ahead::Later;
+use super::lookup::Lookup;
+use crate::schema::{Doubt, ForeignKey, Table, TableName};
+
+/// Each with its child table, and the collation of each of its columns there.
+pub(super) type CascadingKeys = Arc<Vec<(TableName, ForeignKey, Vec<Option<String>>)>>;
+
+impl Lookup {
+    /// `None` if the keys of a table that `is_wanted` accepts are not known.
+    pub fn cascading_keys(
+        &mut self,
+        is_wanted: impl Fn(&TableName) -> bool,
+    ) -> Option<CascadingKeys> {
+        if let Some(keys) = &self.keys {
+            return keys.clone();
+        }
+        let keys = self.list_keys(is_wanted);
+        self.keys = Some(keys.clone());
+        keys
+    }
+
+    fn list_keys(&mut self, is_wanted: impl Fn(&TableName) -> bool) -> Option<CascadingKeys> {
+        let mut all = Vec::new();
+        for name in self.children()? {
+            let child = match self.with_certain_keys(&name) {
+                None if is_wanted(&name) => return None,
+                found => found.or_else(|| self.tracked().get(&name).cloned()),
+            };
+            let Some(child) = child else { continue };
+            let tracked = self.tracked();
+            let may_lack_tables = !tracked.is_recorded;
+            for key in child.foreign_keys.iter().filter(|key| key.cascades()) {
+                let acts = |parent: &Table| parent.doubts(Doubt::Keys) || parent.can_be_parent();
+                if tracked.get(&key.parent).map_or(may_lack_tables, acts) {
+                    let collation =
+                        |column: &String| child.columns[child.position(column)?].collation.clone();
+                    let collations = key.columns.iter().map(collation).collect();
+                    all.push((name.clone(), key.clone(), collations));
+                }
+            }
+        }
+        Some(Arc::new(all))
+    }
+
+    /// The tables that may have such a key.
+    fn children(&mut self) -> Option<BTreeSet<TableName>> {
+        let mut children = self.tracked().children();
+        if !self.tracked().is_recorded {
+            self.await_record().then_some(())?;
+            let ahead = &mut self.checker.ahead;
+            let recorded = ahead.recorded(Lsn::FIRST)?;
+            let (later, through) = (recorded.children(), recorded.lsn());
+            let exists = |name: &TableName| {
+                ahead.changes(name, through).first().is_none_or(|it| it.1 != Later::Created)
+            };
+            children.extend(later.into_iter().filter(exists));
+        }
+        Some(children)
+    }
+
+    fn with_certain_keys(&mut self, name: &TableName) -> Option<Table> {
+        let is_certain = |table: &Table| !table.doubts(Doubt::Keys);
+        let table = match self.tracked().has_unknown_keys(name) {
+            true => self.later(name, is_certain),
+            false => self.table(name, is_certain),
+        };
+        table.filter(|_| !self.tracked().has_unknown_keys(name))
+    }
+}
