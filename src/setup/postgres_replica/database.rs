@@ -1,6 +1,6 @@
 //! The part of `plimsoll join` that concerns a PostgreSQL database. It only reads there: the agent creates all it needs.
 
-use plimsoll_mysql_backend::feed::snapshot::export::required;
+use plimsoll_mysql_backend::feed::snapshot::export::REQUIRED;
 use plimsoll_mysql_to_postgres::connect::Session;
 use plimsoll_mysql_to_postgres::layout::Selection;
 use plimsoll_mysql_to_postgres::store::{self, Catalog, Owner};
@@ -56,8 +56,7 @@ pub(crate) fn missing_settings(
     external: bool,
 ) -> Vec<String> {
     let scope = if flavor == Flavor::Mysql && !external { "PERSIST" } else { "GLOBAL" };
-    let missing =
-        required(external).iter().filter(|(name, value)| variables.get(name) != Some(*value));
+    let missing = REQUIRED.iter().filter(|(name, value)| variables.get(name) != Some(*value));
     missing.map(|(name, value)| format!("SET {scope} {name}={value}")).collect()
 }
 
@@ -145,7 +144,7 @@ impl Database {
         }
         if !cluster.missing_settings.is_empty() {
             let text = format!(
-                "a PostgreSQL replica needs full rows with column names in the binlog. On {} and on each server \
+                "a PostgreSQL replica needs full rows in the binlog. On {} and on each server \
                  that can become the source, run `{}`, put the same into the option file, and reconnect the \
                  clients. Then run this command again",
                 cluster.source,

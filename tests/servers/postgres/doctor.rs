@@ -62,11 +62,11 @@ async fn its_advice_lets_the_first_copy_succeed(flavor: Flavor) -> Result<()> {
     let added = "exclude = ['d.Typo']\n[agent.postgres.types]\n'd.t.flag' = 'boolean'\n";
     std::fs::write(&file, std::fs::read_to_string(&file)? + added)?;
     sql::run(&source, DATA).await?;
-    sql::run(&source, &["SET GLOBAL binlog_row_metadata=MINIMAL"]).await?;
+    sql::run(&source, &["SET GLOBAL binlog_row_image=MINIMAL"]).await?;
     let lines = [
         "good: database app is in UTF8",
         "run `GRANT CREATE ON DATABASE app TO plimsoll`",
-        "run `SET GLOBAL binlog_row_metadata=FULL` on s1",
+        "run `SET GLOBAL binlog_row_image=FULL` on s1",
         "wrong: these exist already, and the agent did not create them: d.taken",
         "run `GRANT USAGE, CREATE ON SCHEMA d TO plimsoll`",
         "warning: \"d.Typo\" in agent.postgres.exclude matches no table",
@@ -88,7 +88,8 @@ async fn its_advice_lets_the_first_copy_succeed(flavor: Flavor) -> Result<()> {
     ensure!(advice.len() == 3 + usize::from(flavor == Flavor::Mysql), "{advice:?}");
     operator::edit(&play, "pg1-agent", "'d.t.flag' = 'boolean'", &advice.join("\n"))?;
     rows(&admin, "DROP SCHEMA d CASCADE; GRANT CREATE ON DATABASE app TO plimsoll").await?;
-    sql::run(&source, &["SET GLOBAL binlog_row_metadata=FULL"]).await?;
+    let settings = ["SET GLOBAL binlog_row_image=FULL", "SET GLOBAL binlog_row_metadata=MINIMAL"];
+    sql::run(&source, &settings).await?;
     expect(&play, true, &["good: all values fit"]).await?;
     operator::start(&play, &["pg1-agent"]).await?;
     pg.caught_up().await?;

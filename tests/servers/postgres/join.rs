@@ -89,9 +89,9 @@ async fn with_scram(db1: &Host<'_>, host: &mut Host<'_>) -> Result<Standalone> {
     ] {
         host.run(&join.replace(from, to)).await?.failed_with(refusal)?;
     }
-    db1.value("SET GLOBAL binlog_row_metadata=MINIMAL").await?;
-    host.run(&join).await?.failed_with("run `SET GLOBAL binlog_row_metadata=FULL`")?;
-    db1.value("SET GLOBAL binlog_row_metadata=FULL").await?;
+    db1.value("SET GLOBAL binlog_row_image=MINIMAL").await?;
+    host.run(&join).await?.failed_with("run `SET GLOBAL binlog_row_image=FULL`")?;
+    db1.value("SET GLOBAL binlog_row_image=FULL").await?;
     ensure!(!host.home.join("etc").exists());
 
     let printed = host.run(&join).await?.succeeded()?.out;

@@ -33,7 +33,7 @@ pub struct Export {
     pub programs_set_savepoints: bool,
     /// The `SET GLOBAL` statements that the server needs before its log can be applied to another engine.
     pub missing_settings: Vec<String>,
-    /// The server is an external source that logs no column names.
+    /// The server logs no column names.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_row_metadata: bool,
     /// For a copy: DDL up to this record may have run while the definitions were read.

@@ -55,7 +55,7 @@ pub struct Context {
     pub views: BTreeSet<TableName>,
     /// Temporary tables, which only statement format logs. A name is here once for each session that has it.
     pub temporary_tables: Vec<TableName>,
-    /// Column names must come from the definitions: the source is external, and logs none.
+    /// Column names must come from the definitions: the source logs none.
     pub lacks_row_metadata: bool,
     /// The definitions were read while the next statements ran, and may have their effects already.
     #[serde(skip)]

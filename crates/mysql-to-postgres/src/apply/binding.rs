@@ -57,8 +57,7 @@ impl Binding {
     ) -> Result<Binding, String> {
         if logged.detail != Detail::Full {
             let misfit = RowDefinition::of(table, mariadb).and_then(|own| own.fit(logged).err());
-            let misfit = misfit.map(|why| format!(", and {why}")).unwrap_or_default();
-            return Err(format!("it was written without binlog_row_metadata=FULL{misfit}"));
+            return Err(misfit.unwrap_or_else(|| "its rows have no column names".to_owned()));
         }
         let binding = Binding::by_name(table, logged)?;
         match table
@@ -100,7 +99,6 @@ pub(super) struct Hints {
 struct Tables {
     /// On MariaDB: the temporal columns that have a fraction.
     fractions: HashMap<(TableName, String), u8>,
-    /// Empty if the source logs column names.
     definitions: HashMap<TableName, RowDefinition>,
     lower_case_names: bool,
 }
@@ -124,7 +122,7 @@ impl Hints {
                 }
             }
         }
-        for (name, table) in all.iter().filter(|_| context.lacks_row_metadata) {
+        for (name, table) in all {
             let definition = RowDefinition::of(table, context.mariadb);
             tables.definitions.extend(definition.map(|it| (name.clone(), it)));
         }
@@ -149,6 +147,9 @@ impl DeclaredColumns for Hints {
 
     /// [`Binding::checked`] refuses a table that gets none.
     fn define(&self, logged: &changes::Table) -> Result<Option<Arc<Defined>>, String> {
+        if logged.detail == Detail::Full {
+            return Ok(None);
+        }
         let tables = self.tables();
         let context = Context { lower_case_names: tables.lower_case_names, ..Context::default() };
         let definition =

@@ -84,8 +84,8 @@ async fn check_source(
     let Source { identity, name, address } = source;
     let (download, export) = Box::pin(Download::export(identity, name, address)).await?;
     findings.push(match export.missing_settings.join("; ").as_str() {
-        "" => Finding::good("binlog", format!("{name} logs full rows with column names")),
-        statements => wrong("binlog", format!("{name} does not log full rows with column names")).by_hand(format!(
+        "" => Finding::good("binlog", format!("{name} logs full rows")),
+        statements => wrong("binlog", format!("{name} does not log full rows")).by_hand(format!(
             "run `{statements}` on {name} and on each server that can become the source, and put the same into \
              their option files"
         )),

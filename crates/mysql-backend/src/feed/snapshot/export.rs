@@ -15,11 +15,7 @@ use crate::table_sql::key::{Key, KeyColumn};
 pub use crate::schema::{Export, ExportedTable};
 
 /// Settings without which each change would need a new copy of its table.
-pub fn required(external: bool) -> &'static [(&'static str, &'static str)] {
-    let all =
-        &[("binlog_format", "ROW"), ("binlog_row_image", "FULL"), ("binlog_row_metadata", "FULL")];
-    if external { &all[..2] } else { all }
-}
+pub const REQUIRED: [(&str, &str); 2] = [("binlog_format", "ROW"), ("binlog_row_image", "FULL")];
 
 /// MySQL 5.7 and MariaDB 10.4 lack the variable.
 pub async fn logs_column_names(session: &mut Session) -> Result<bool, server::Error> {
@@ -82,8 +78,8 @@ impl Export {
         (lsn, timestamp): (Lsn, Timestamp),
     ) -> Result<Export, Error> {
         let mut missing_settings = Vec::new();
-        for (name, value) in required(session.is_external()) {
-            if session.value(format!("SELECT @@GLOBAL.{name}")).await?.as_deref() != Some(*value) {
+        for (name, value) in REQUIRED {
+            if session.value(format!("SELECT @@GLOBAL.{name}")).await?.as_deref() != Some(value) {
                 missing_settings.push(format!("SET GLOBAL {name}={value}"));
             }
         }
@@ -130,7 +126,7 @@ impl Export {
                 .chain(&routines)
                 .any(|row| text(row, 3) == "1"),
             missing_settings,
-            lacks_row_metadata: session.is_external() && !logs_column_names(session).await?,
+            lacks_row_metadata: !logs_column_names(session).await?,
             read_until: None,
         })
     }
