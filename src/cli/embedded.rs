@@ -88,7 +88,9 @@ impl Embedded {
         for config in agents.into_iter().flatten() {
             let (end, feeds) = (end.clone(), Arc::clone(&feeds));
             runtime.spawn(async move {
-                end.send(plimsoll_agent::run_with_feeds(config, Renewals::never(), stop(), feeds).await)
+                end.send(
+                    plimsoll_agent::run_with_feeds(config, Renewals::never(), stop(), feeds).await,
+                )
             });
         }
         let api = Api::new(CoordinatorAddress::of(state.config_file()))?;

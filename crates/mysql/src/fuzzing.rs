@@ -182,13 +182,20 @@ fn encode_rows(events: &[Event]) {
         for change in changes.convert_charsets(mariadb).map_while(Result::ok) {
             let Change::Row(row) = change else { continue };
             let mut line = Vec::new();
-            let written = Opening::new(&envelope).write((0, true), row.operation.name(), &mut line).and_then(|()| {
-                RowFormat::new(&row.table).write(row.before.as_ref(), row.after.as_ref(), &mut line)
-            });
+            let written = Opening::new(&envelope)
+                .write((0, true), row.operation.name(), &mut line)
+                .and_then(|()| {
+                    RowFormat::new(&row.table).write(
+                        row.before.as_ref(),
+                        row.after.as_ref(),
+                        &mut line,
+                    )
+                });
             written.expect("memory is written to");
             let line = String::from_utf8(line).expect("a line is UTF-8") + "}";
             serde_json::from_str::<IgnoredAny>(&line).expect("a line is JSON");
-            let [before, after] = [&row.before, &row.after].map(|it| serde_json::to_string(it).expect("plain data"));
+            let [before, after] =
+                [&row.before, &row.after].map(|it| serde_json::to_string(it).expect("plain data"));
             assert!(line.contains(&format!("\"before\":{before},\"after\":{after}")), "{line}");
         }
     }

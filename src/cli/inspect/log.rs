@@ -211,7 +211,8 @@ fn dump(
     let from = from.unwrap_or(first);
     // A record that is deleted, or beyond the end, is an error.
     reader.cursor(from)?;
-    let (mut log, mut printer) = (Committed::new(reader.clone(), from.previous(), None), Printer::new(&reader, options));
+    let (mut log, mut printer) =
+        (Committed::new(reader.clone(), from.previous(), None), Printer::new(&reader, options));
     for _ in 0..limit.unwrap_or(u64::MAX) {
         let Some(step) = log.next(Some(last.lsn))? else { break };
         printer.record(out, &mut log, &step)?;

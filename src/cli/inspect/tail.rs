@@ -162,9 +162,7 @@ fn columns(text: &str) -> Result<String, String> {
 
 impl Content {
     pub fn needs_json(&self) -> bool {
-        self.exclude_columns.is_some()
-            || self.column_types
-            || self.describe_ddl
+        self.exclude_columns.is_some() || self.column_types || self.describe_ddl
     }
 
     /// Adds the query parameters. An older agent refuses those that it does not know.
@@ -237,7 +235,8 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     if args.agent.is_empty() {
         args.agent = find_agents(discovery)?;
     }
-    let (agents, printer) = (Agent::remote(client, &args.agent), Printer::new(script, args.snapshot)?);
+    let (agents, printer) =
+        (Agent::remote(client, &args.agent), Printer::new(script, args.snapshot)?);
     follower::run(agents, args, printer, String::new()).map(|()| ExitCode::SUCCESS)
 }
 

@@ -89,8 +89,14 @@ impl Cascades {
     }
 
     /// The lines that follow `row`'s own. A cascade that no line can describe gets a warning.
-    pub fn of(&mut self, row: &RowChange, definitions: &Definitions, warnings: &mut Vec<Warning>) -> Vec<Cascade> {
-        let is_unlogged = row.flags & (RowsEvent::NO_FOREIGN_KEY_CHECKS | RowsEvent::CASCADES_ARE_ROWS) == 0;
+    pub fn of(
+        &mut self,
+        row: &RowChange,
+        definitions: &Definitions,
+        warnings: &mut Vec<Warning>,
+    ) -> Vec<Cascade> {
+        let is_unlogged =
+            row.flags & (RowsEvent::NO_FOREIGN_KEY_CHECKS | RowsEvent::CASCADES_ARE_ROWS) == 0;
         let Some(before) = row.before.as_ref().filter(|_| is_unlogged) else { return Vec::new() };
         if self.sql && self.tables.0.is_empty() {
             return Vec::new();
@@ -108,7 +114,9 @@ impl Cascades {
         }
         let keys = keys.get(&definitions.fold(&row.table.database, &row.table.name)).cloned();
         let (mut lines, is_update) = (Vec::new(), row.after.is_some());
-        for key in keys.into_iter().flatten().filter(|key| key.action(is_update) != Action::Restrict) {
+        for key in
+            keys.into_iter().flatten().filter(|key| key.action(is_update) != Action::Restrict)
+        {
             let reach = self.reach(&key, is_update);
             let Some(values) = values(&key, before, row.after.as_ref()) else {
                 let why = "the binlog lacks the parent's columns (set binlog_row_image=FULL)";
@@ -124,11 +132,15 @@ impl Cascades {
             if !reach.has_line || self.sql {
                 continue;
             }
-            if let Some(used) = self.used.as_mut().filter(|used| !used.iter().any(|it| Arc::ptr_eq(it, &reach))) {
+            if let Some(used) =
+                self.used.as_mut().filter(|used| !used.iter().any(|it| Arc::ptr_eq(it, &reach)))
+            {
                 used.push(Arc::clone(&reach));
             }
             let (action, after) = match key.action(is_update) {
-                Action::SetNull => ("set_null", Some(old.iter().map(|(at, _)| (*at, Value::Null)).collect())),
+                Action::SetNull => {
+                    ("set_null", Some(old.iter().map(|(at, _)| (*at, Value::Null)).collect()))
+                }
                 _ => (if is_update { "update" } else { "delete" }, new),
             };
             lines.push(Cascade { key, reach, before: old, after, action });
@@ -149,9 +161,11 @@ impl Cascades {
         let selected = |table: &TableName| self.tables.wants_name(&table.database, &table.name);
         let shows = |table: &TableName, columns: &[String]| {
             let hidden = self.excluded.of(&table.database, &table.name);
-            selected(table) && !columns.iter().any(|name| hidden.iter().any(|it| it.matches_in_any_case(name)))
+            selected(table)
+                && !columns.iter().any(|name| hidden.iter().any(|it| it.matches_in_any_case(name)))
         };
-        let has_line = shows(&first.table, &first.columns) && (!self.sql || selected(&first.parent));
+        let has_line =
+            shows(&first.table, &first.columns) && (!self.sql || selected(&first.parent));
         let (mut reach, mut seen) = (Reach { has_line, ..Reach::default() }, HashSet::new());
         let mut open = vec![(first, is_update, has_line)];
         while let Some((key, is_update, is_followed)) = open.pop() {
@@ -168,10 +182,14 @@ impl Cascades {
             }
             let is_changed = |name: &String| key.columns.iter().any(|own| same_name(own, name));
             for next in self.keys.iter().filter_map(|keys| keys.get(&key.table)).flatten() {
-                if next.action(updates) == Action::Restrict || updates && !next.parent_columns.iter().any(is_changed) {
+                if next.action(updates) == Action::Restrict
+                    || updates && !next.parent_columns.iter().any(is_changed)
+                {
                     continue;
                 }
-                let is_followed = is_followed && shows(&key.table, &next.parent_columns) && shows(&next.table, &next.columns);
+                let is_followed = is_followed
+                    && shows(&key.table, &next.parent_columns)
+                    && shows(&next.table, &next.columns);
                 if is_followed && !reach.further.iter().any(|known| Arc::ptr_eq(known, next)) {
                     reach.further.push(Arc::clone(next));
                     reach.needed.insert(key.table.clone());
@@ -183,25 +201,46 @@ impl Cascades {
     }
 
     /// Warns once about each table. An empty name stands for any.
-    fn report<'a>(&mut self, why: &'static str, tables: impl Iterator<Item = &'a TableName>) -> Option<Warning> {
-        let mut new: Vec<_> = tables.filter(|table| self.reported.insert((why, (*table).clone()))).collect();
+    fn report<'a>(
+        &mut self,
+        why: &'static str,
+        tables: impl Iterator<Item = &'a TableName>,
+    ) -> Option<Warning> {
+        let mut new: Vec<_> =
+            tables.filter(|table| self.reported.insert((why, (*table).clone()))).collect();
         new.first()?;
         new.retain(|table| !table.name.is_empty());
         let names: Vec<_> = new.iter().map(ToString::to_string).collect();
-        let place = if names.is_empty() { String::new() } else { format!(" in {}", names.join(", ")) };
-        let message = format!("the feed may miss rows that foreign key cascades delete or update{place}, because {why}");
+        let place =
+            if names.is_empty() { String::new() } else { format!(" in {}", names.join(", ")) };
+        let message = format!(
+            "the feed may miss rows that foreign key cascades delete or update{place}, because {why}"
+        );
         let tables = new.into_iter().map(|table| (table.database.clone(), table.name.clone()));
         Some(Warning::new(Code::FEED_UNLOGGED, message, tables))
     }
 }
 
-fn by_parent(all: &[(TableName, ForeignKey, Vec<Option<String>>)]) -> HashMap<TableName, Vec<Arc<Key>>> {
+fn by_parent(
+    all: &[(TableName, ForeignKey, Vec<Option<String>>)],
+) -> HashMap<TableName, Vec<Arc<Key>>> {
     let mut keys: HashMap<_, Vec<_>> = HashMap::new();
     for (table, key, collations) in all {
         let ForeignKey { columns, parent, parent_columns, on_delete, on_update, .. } = key.clone();
-        let known = columns.iter().zip(collations).filter_map(|(name, it)| Some((name.clone(), it.clone()?)));
+        let known = columns
+            .iter()
+            .zip(collations)
+            .filter_map(|(name, it)| Some((name.clone(), it.clone()?)));
         let (table, collations) = (table.clone(), Fields(known.collect()));
-        let key = Key { table, columns, parent: parent.clone(), parent_columns, on_delete, on_update, collations };
+        let key = Key {
+            table,
+            columns,
+            parent: parent.clone(),
+            parent_columns,
+            on_delete,
+            on_update,
+            collations,
+        };
         keys.entry(parent).or_default().push(Arc::new(key));
     }
     keys
@@ -219,10 +258,12 @@ fn values(key: &Key, before: &Row, after: Option<&Row>) -> Option<(Values, Optio
         row.values.iter().find(|(at, _)| same_name(&row.table.columns[*at].name, name)).cloned()
     };
     // A minimal after image lacks the columns that stay.
-    if after.is_some_and(|after| key.parent_columns.iter().all(|name| find(after, name).is_none())) {
+    if after.is_some_and(|after| key.parent_columns.iter().all(|name| find(after, name).is_none()))
+    {
         return Some((Vec::new(), Some(Vec::new())));
     }
-    let old: Values = key.parent_columns.iter().map(|name| find(before, name)).collect::<Option<_>>()?;
+    let old: Values =
+        key.parent_columns.iter().map(|name| find(before, name)).collect::<Option<_>>()?;
     let new = after.map(|after| {
         let names = key.parent_columns.iter().zip(&old);
         names.map(|(name, old)| find(after, name).unwrap_or_else(|| old.clone())).collect()
@@ -241,7 +282,13 @@ impl Cascade {
     pub fn write(&self, out: &mut impl Write) -> io::Result<()> {
         let Cascade { key, reach, before, after, action } = self;
         let named = |values: &Values| {
-            Fields(key.columns.iter().cloned().zip(values.iter().map(|(_, value)| value.clone())).collect())
+            Fields(
+                key.columns
+                    .iter()
+                    .cloned()
+                    .zip(values.iter().map(|(_, value)| value.clone()))
+                    .collect(),
+            )
         };
         field("table", &key.table, out)?;
         field("before", &named(before), out)?;
@@ -251,7 +298,11 @@ impl Cascade {
             field("collations", &key.collations, out)?;
         }
         if !reach.further.is_empty() {
-            field("foreign_keys", &reach.further.iter().map(|key| &**key).collect::<Vec<_>>(), out)?;
+            field(
+                "foreign_keys",
+                &reach.further.iter().map(|key| &**key).collect::<Vec<_>>(),
+                out,
+            )?;
         }
         Ok(())
     }

@@ -114,7 +114,8 @@ impl Committed {
     pub fn next(&mut self, visible: Option<Lsn>) -> Result<Option<Step>, Error> {
         self.fetched = None;
         loop {
-            let open = Open { chunked: self.chunked, prepared: self.prepared.values().min().copied() };
+            let open =
+                Open { chunked: self.chunked, prepared: self.prepared.values().min().copied() };
             let Some((epoch, record)) = self.records.next(visible, open)? else { return Ok(None) };
             let first = self.follow(&record)?;
             if Some(record.lsn) > self.after {
@@ -129,7 +130,8 @@ impl Committed {
             Body::Transaction(one) => (one, Some(*lsn)),
             Body::ChunkEnd(one) => (one, self.chunked),
             Body::Chunk(events) => {
-                let wrong = |error| Error::Changes { lsn: *lsn, source: changes::Error::from(error) };
+                let wrong =
+                    |error| Error::Changes { lsn: *lsn, source: changes::Error::from(error) };
                 if begins_transaction(events).map_err(wrong)? {
                     self.chunked = Some(*lsn);
                 }
@@ -193,9 +195,8 @@ impl Committed {
         let (Some(one), lsn) = (step.transaction(), step.record.lsn) else { return Ok(None) };
         let (dialect, reader) = (self.dialect(lsn)?, &self.records.reader);
         Ok(Some(match step.record.body {
-            Body::ChunkEnd(_) => {
-                chunked_changes(reader, step.first, lsn, dialect, &self.monitor)?.with_class(one.class)
-            }
+            Body::ChunkEnd(_) => chunked_changes(reader, step.first, lsn, dialect, &self.monitor)?
+                .with_class(one.class),
             _ => Changes::of(one, dialect).map_err(|source| Error::Changes { lsn, source })?,
         }))
     }
@@ -218,7 +219,12 @@ impl Committed {
             };
             let reader = past.reader();
             if let Some(at) = search(&reader, last.next(), &xid, &self.monitor)? {
-                past.complete(&older.runtime, local, at, local.written().map_or(lsn, |end| end.lsn))?;
+                past.complete(
+                    &older.runtime,
+                    local,
+                    at,
+                    local.written().map_or(lsn, |end| end.lsn),
+                )?;
                 self.fetched = Some(past);
                 return changes_at(&reader, at, lsn, xid, &self.monitor);
             }

@@ -30,7 +30,11 @@ pub(super) fn of(ddl: &Ddl, lsn: Lsn, tables: &Tables) -> Option<Warning> {
     let selected = |table: &&TableName| tables.wants_name(&table.0, &table.1);
     let mut changed: Vec<&TableName> = match ddl.changes_rows {
         true => ddl.tables.iter().filter(selected).collect(),
-        false => moved(ddl, tables).iter().filter(|(_, old)| !selected(old)).map(|(new, _)| *new).collect(),
+        false => moved(ddl, tables)
+            .iter()
+            .filter(|(_, old)| !selected(old))
+            .map(|(new, _)| *new)
+            .collect(),
     };
     changed.dedup();
     changed.first()?;
@@ -52,7 +56,8 @@ pub(super) fn check_excluded(
     tables: &Tables,
     excluded: &ExcludedColumns,
 ) -> Result<(), Error> {
-    let (mut moved, selected) = (moved(ddl, tables), |table: &&TableName| tables.wants_name(&table.0, &table.1));
+    let (mut moved, selected) =
+        (moved(ddl, tables), |table: &&TableName| tables.wants_name(&table.0, &table.1));
     let mut exposed = Vec::new();
     let mut delivers =
         |table: &TableName, column: &str| exposed.push(format!("{}.{column}", text(table)));
@@ -66,8 +71,12 @@ pub(super) fn check_excluded(
         (Effect::Create(columns), Some(table)) => {
             let is_copy = |original: &Entry| has_rows || original.is_within(&table.0, &table.1);
             for column in columns.iter().filter_map(|it| it.new.as_ref()) {
-                let is_named = |pattern: &Pattern| pattern.as_str() != "*" && pattern.matches_in_any_case(column);
-                if excluded.0.iter().any(|(entry, pattern)| is_copy(entry) && is_named(pattern)) && !hides(table, column) {
+                let is_named = |pattern: &Pattern| {
+                    pattern.as_str() != "*" && pattern.matches_in_any_case(column)
+                };
+                if excluded.0.iter().any(|(entry, pattern)| is_copy(entry) && is_named(pattern))
+                    && !hides(table, column)
+                {
                     delivers(table, column);
                 }
             }

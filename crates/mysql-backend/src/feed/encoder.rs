@@ -6,7 +6,9 @@ use std::sync::Arc;
 use plimsoll_mysql::binlog::Event;
 use plimsoll_mysql::changes::line::{NamedTable, Opening, check_values, field};
 use plimsoll_mysql::changes::statement::{excerpt, is_dml};
-use plimsoll_mysql::changes::{self, Change, Changes, Dialect, Envelope, Numbered, RowChange, TableCache, credentials};
+use plimsoll_mysql::changes::{
+    self, Change, Changes, Dialect, Envelope, Numbered, RowChange, TableCache, credentials,
+};
 use plimsoll_node::token::Token;
 use serde::Serialize;
 use wal::TransactionClass;
@@ -15,7 +17,10 @@ use super::cascades::{Cascade, Cascades};
 use super::monitor::Monitor;
 use super::shaping::{NO_SERVER, Shaping};
 use super::snapshot::CatchUp;
-use super::{Committed, Definitions, Error, Language, Out, Shape, Step, Tables, Warning, ddl_warnings, line, numbered};
+use super::{
+    Committed, Definitions, Error, Language, Out, Shape, Step, Tables, Warning, ddl_warnings, line,
+    numbered,
+};
 use crate::apply::sql::effect::Ddl;
 
 /// What a feed's lines hold.
@@ -102,24 +107,41 @@ impl Encoder {
     ///
     /// # Errors
     /// A change cannot be read or written. Earlier lines of its transaction may have been written, but not a last one.
-    pub fn encode(&mut self, log: &mut Committed, step: &Step, out: &mut Out<'_>) -> Result<(), Error> {
+    pub fn encode(
+        &mut self,
+        log: &mut Committed,
+        step: &Step,
+        out: &mut Out<'_>,
+    ) -> Result<(), Error> {
         let (lsn, timestamp) = (step.record.lsn, step.record.timestamp);
         self.definitions.see(&step.record.body);
         if step.starts_epoch() {
             self.forget();
         }
-        let (Some(one), Some(changes)) = (step.transaction(), log.changes(step)?) else { return Ok(()) };
+        let (Some(one), Some(changes)) = (step.transaction(), log.changes(step)?) else {
+            return Ok(());
+        };
         let token = Token { cluster: log.records.local.cluster(), epoch: step.epoch, timestamp };
         let envelope = Envelope::new(self.token_text(&token), lsn, timestamp, one);
         self.definitions.advance(lsn);
         if changes.has_dml() && !self.report_statements {
             log.changes(step)?.map_or(Ok(()), |again| self.refuse_statements(again, &envelope))?;
         }
-        if let Some(name) = changes.reused_savepoints().find(|it| self.definitions.has_nested_savepoint(it)) {
+        if let Some(name) =
+            changes.reused_savepoints().find(|it| self.definitions.has_nested_savepoint(it))
+        {
             return Err(line::savepoint_error(&envelope, name));
         }
         let (opening, dialect) = (Opening::new(&envelope), log.dialect(lsn)?);
-        let mut current = Current { envelope, opening, class: one.class, dialect, count: 0, held: None, reading_back: step.reads_back().then(|| log.monitor.clone()) };
+        let mut current = Current {
+            envelope,
+            opening,
+            class: one.class,
+            dialect,
+            count: 0,
+            held: None,
+            reading_back: step.reads_back().then(|| log.monitor.clone()),
+        };
         let written = self.transaction(changes, &mut current, out);
         out.warn(&mut self.warnings);
         written
@@ -128,7 +150,8 @@ impl Encoder {
     /// Fails if DML in statement format may have changed a selected table.
     fn refuse_statements(&self, changes: Changes, envelope: &Envelope) -> Result<(), Error> {
         for change in changes.report_statements(true).without_rows() {
-            if let Change::Statement { database, text, event } = change.map_err(|why| line::undecodable(envelope, why))?
+            if let Change::Statement { database, text, event } =
+                change.map_err(|why| line::undecodable(envelope, why))?
                 && is_dml(&text, &event)
                 && self.tables.may_be_changed_by(&database, &text, &event)
             {
@@ -146,11 +169,17 @@ impl Encoder {
         self.cascades.forget();
     }
 
-    fn transaction(&mut self, changes: Changes, current: &mut Current, out: &mut Out<'_>) -> Result<(), Error> {
+    fn transaction(
+        &mut self,
+        changes: Changes,
+        current: &mut Current,
+        out: &mut Out<'_>,
+    ) -> Result<(), Error> {
         if self.generation != self.definitions.generation() {
             self.forget();
         }
-        let changes = changes.report_statements(true).with_declared_columns(self.definitions.clone());
+        let changes =
+            changes.report_statements(true).with_declared_columns(self.definitions.clone());
         let changes = match self.language {
             Language::Json => changes.convert_charsets(self.shaping.shape.convert_charsets),
             Language::Sql(_) => changes.verbatim(),
@@ -176,16 +205,24 @@ impl Encoder {
         }
     }
 
-    fn row(&mut self, row: RowChange, current: &mut Current, out: &mut Out<'_>) -> Result<(), Error> {
+    fn row(
+        &mut self,
+        row: RowChange,
+        current: &mut Current,
+        out: &mut Out<'_>,
+    ) -> Result<(), Error> {
         let mut cascades = self.cascades.of(&row, &self.definitions, &mut self.warnings);
         if !cascades.is_empty() {
             let mariadb = current.dialect.mariadb;
-            let shape = self.shaping.table(&row.table, &current.envelope, mariadb, &mut self.warnings)?;
+            let shape =
+                self.shaping.table(&row.table, &current.envelope, mariadb, &mut self.warnings)?;
             cascades.iter_mut().for_each(|cascade| cascade.convert(&shape));
         }
         if self.tables.wants(&row.table) {
             let row = match &self.catch_up {
-                Some(catch_up) => catch_up.row(row).map_err(|why| line::undecodable(&current.envelope, why))?,
+                Some(catch_up) => {
+                    catch_up.row(row).map_err(|why| line::undecodable(&current.envelope, why))?
+                }
                 None => Some(row),
             };
             // A change keeps its index, wherever the snapshot's cursor is.
@@ -197,10 +234,19 @@ impl Encoder {
         cascades.into_iter().try_for_each(|cascade| self.add(Item::Cascade(cascade), current, out))
     }
 
-    fn statement(&mut self, change: Change, current: &mut Current, out: &mut Out<'_>) -> Result<(), Error> {
+    fn statement(
+        &mut self,
+        change: Change,
+        current: &mut Current,
+        out: &mut Out<'_>,
+    ) -> Result<(), Error> {
         let Change::Statement { database, text, event } = &change else { return Ok(()) };
         if is_dml(text, event) || line::is_rollback_marker(text) {
-            return if self.report_statements { self.add(Item::Change(change), current, out) } else { Ok(()) };
+            return if self.report_statements {
+                self.add(Item::Change(change), current, out)
+            } else {
+                Ok(())
+            };
         }
         self.definitions.follow(&change);
         self.forget();
@@ -210,7 +256,13 @@ impl Encoder {
         if matches!(self.language, Language::Json) {
             let (ddl, excluded) = (Ddl::of(database, text, event), &self.shaping.shape.excluded);
             let has_rows = current.class == TransactionClass::CreateSelect;
-            ddl_warnings::check_excluded(&ddl, has_rows, current.envelope.lsn, &self.tables, excluded)?;
+            ddl_warnings::check_excluded(
+                &ddl,
+                has_rows,
+                current.envelope.lsn,
+                &self.tables,
+                excluded,
+            )?;
             self.warnings.extend(ddl_warnings::of(&ddl, current.envelope.lsn, &self.tables));
         }
         self.add(Item::Change(change), current, out)
@@ -225,7 +277,13 @@ impl Encoder {
         }
     }
 
-    fn write(&mut self, item: Item, place: (u64, bool), current: &Current, out: &mut Out<'_>) -> Result<(), Error> {
+    fn write(
+        &mut self,
+        item: Item,
+        place: (u64, bool),
+        current: &Current,
+        out: &mut Out<'_>,
+    ) -> Result<(), Error> {
         let Current { envelope, opening, dialect, .. } = current;
         match (item, &mut self.language) {
             (Item::Change(change), Language::Sql(encoder)) => {
@@ -240,7 +298,12 @@ impl Encoder {
                         .leave_out(&mut row, &self.definitions, &mut self.warnings)
                         .map_err(|what| line::unrepresentable(envelope, &what))?;
                 }
-                let shape = self.shaping.table(&row.table, envelope, dialect.mariadb, &mut self.warnings)?;
+                let shape = self.shaping.table(
+                    &row.table,
+                    envelope,
+                    dialect.mariadb,
+                    &mut self.warnings,
+                )?;
                 row.before.iter_mut().chain(&mut row.after).for_each(|image| shape.apply(image));
                 check_values(&row).map_err(|why| line::undecodable(envelope, why))?;
                 opening.write(place, row.operation.name(), out)?;
@@ -249,7 +312,11 @@ impl Encoder {
             (Item::Change(Change::Statement { database, text, event }), _) => {
                 let is_ddl = !is_dml(&text, &event);
                 opening.write(place, if is_ddl { "ddl" } else { "statement" }, out)?;
-                write_statement((&database, &text, &event), is_ddl && self.shaping.shape.describe_ddl, out)?;
+                write_statement(
+                    (&database, &text, &event),
+                    is_ddl && self.shaping.shape.describe_ddl,
+                    out,
+                )?;
             }
             (Item::Cascade(cascade), _) => {
                 opening.write(place, "cascade", out)?;
@@ -263,7 +330,11 @@ impl Encoder {
     }
 }
 
-fn write_statement((database, text, event): (&str, &str, &Event), describes: bool, out: &mut Out<'_>) -> io::Result<()> {
+fn write_statement(
+    (database, text, event): (&str, &str, &Event),
+    describes: bool,
+    out: &mut Out<'_>,
+) -> io::Result<()> {
     out.write_all(b",\"table\":null,\"before\":null,\"after\":null")?;
     field("default_database", &database, out)?;
     field("statement", &credentials::hide(text, event), out)?;

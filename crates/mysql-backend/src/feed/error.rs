@@ -66,7 +66,9 @@ impl Error {
     /// Whether a retry may succeed.
     pub fn class(&self) -> ErrorClass {
         match self {
-            Error::Ended(_) | Error::Output(_) | Error::Log(wal::Error::Cut(_)) => ErrorClass::Retry,
+            Error::Ended(_) | Error::Output(_) | Error::Log(wal::Error::Cut(_)) => {
+                ErrorClass::Retry
+            }
             Error::Archive(error) => error.class(),
             Error::Log(_)
             | Error::Changes { .. }

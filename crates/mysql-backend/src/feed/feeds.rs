@@ -62,7 +62,16 @@ impl Feeds {
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
         log.monitor = Monitor::new(stop.clone(), sender.clone());
         encoder.definitions.serve(encoder.tables.clone(), log.monitor.clone());
-        let reading = Reading { log, visible, encoder, marks, sender, runtime, stop, progress: Progress::default() };
+        let reading = Reading {
+            log,
+            visible,
+            encoder,
+            marks,
+            sender,
+            runtime,
+            stop,
+            progress: Progress::default(),
+        };
         tokio::task::spawn_blocking(move || {
             reading.run();
             drop(place);

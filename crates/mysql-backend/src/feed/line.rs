@@ -59,7 +59,8 @@ pub(super) fn sql(
 
 /// The field `sql`.
 pub(super) fn sql_value(sql: &[u8]) -> serde_json::Value {
-    str::from_utf8(sql).map_or_else(|_| json!({ "base64": STANDARD.encode(sql) }), |text| json!(text))
+    str::from_utf8(sql)
+        .map_or_else(|_| json!({ "base64": STANDARD.encode(sql) }), |text| json!(text))
 }
 
 /// Ends a feed before a transaction with DML in statement format. `statement` is quoted.

@@ -50,7 +50,9 @@ mod xa;
 pub mod xa_branches;
 
 pub use committed::{Committed, Step};
-pub use definitions::{Answer, Ask, Checker, Comparison, Definitions, Question, Tracked, to_records};
+pub use definitions::{
+    Answer, Ask, Checker, Comparison, Definitions, Question, Tracked, to_records,
+};
 pub use encoder::{Content, Encoder};
 pub use error::Error;
 pub use excluded::ExcludedColumns;

@@ -66,10 +66,18 @@ impl Reading {
     /// Blocks its thread until the feed ends.
     pub fn run(mut self) {
         let Encoder { tables, definitions, shaping, .. } = &self.encoder;
-        self.log.records.next.previous().into_iter().for_each(|position| definitions.advance(position));
-        let warnings = Filters { tables, excluded: &shaping.shape.excluded, definitions }.warnings();
+        self.log
+            .records
+            .next
+            .previous()
+            .into_iter()
+            .for_each(|position| definitions.advance(position));
+        let warnings =
+            Filters { tables, excluded: &shaping.shape.excluded, definitions }.warnings();
         let sender = self.sender.clone();
-        let send = |chunk| sender.blocking_send(chunk).map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe));
+        let send = |chunk| {
+            sender.blocking_send(chunk).map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))
+        };
         let mut out = Out::new(|lines| send(Ok(lines))).with_warnings(warnings);
         let last = match self.read(&mut out) {
             // An empty chunk ends a catch-up.
@@ -106,16 +114,22 @@ impl Reading {
 
     /// Fails if the agent is stopping or the consumer has gone.
     fn check(&self) -> Result<(), Error> {
-        self.log.monitor.check().map_err(|source| Error::Changes { lsn: self.log.records.next, source })
+        self.log
+            .monitor
+            .check()
+            .map_err(|source| Error::Changes { lsn: self.log.records.next, source })
     }
 
     fn step(&mut self, step: &Step, out: &mut Out<'_>) -> Result<(), Error> {
-        if self.marks.xa && let Some(event) = Event::of(&self.log.records.reader, &step.record)? {
+        if self.marks.xa
+            && let Some(event) = Event::of(&self.log.records.reader, &step.record)?
+        {
             xa_line(&event, out)?;
         }
         // Within a large transaction, the position before it is reported again and again. Not in SQL: the target
         // refuses a position that it already has.
-        let repeatable = self.progress.reached.filter(|_| matches!(self.encoder.language, Language::Json));
+        let repeatable =
+            self.progress.reached.filter(|_| matches!(self.encoder.language, Language::Json));
         if step.reads_back() {
             out.flush()?;
             if let Some(position) = repeatable {
@@ -156,7 +170,8 @@ impl Reading {
 
     /// Reports how far the log was read, if no line was sent for a while or a warning needs a line.
     fn report_progress(&mut self, out: &mut Out<'_>) -> Result<(), Error> {
-        let is_due = self.progress.last_line_at(out).elapsed() >= self.marks.progress_every || out.has_warnings();
+        let is_due = self.progress.last_line_at(out).elapsed() >= self.marks.progress_every
+            || out.has_warnings();
         if let Some(passed) = self.progress.passed.take_if(|_| is_due) {
             out.line(&line::progress(&passed, &self.encoder.token_text(&passed.0)))?;
             out.flush()?;

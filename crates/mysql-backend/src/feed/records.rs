@@ -52,7 +52,11 @@ impl Records {
     }
 
     /// `None` after the record `visible`, which must not decrease.
-    pub fn next(&mut self, visible: Option<Lsn>, open: Open) -> Result<Option<(Epoch, Record)>, Error> {
+    pub fn next(
+        &mut self,
+        visible: Option<Lsn>,
+        open: Open,
+    ) -> Result<Option<(Epoch, Record)>, Error> {
         while self.frame.is_empty() {
             let Some(last) = self.readable(visible, open)?.filter(|last| *last >= self.next) else {
                 return Ok(None);

@@ -41,7 +41,10 @@ impl Entry {
         let name = self.table.as_str();
         let forms = [format!("*_{name}"), format!("{name}_*"), format!("*_{name}_*")];
         self.database.matches_in_any_case(database)
-            && forms.iter().filter_map(|form| Pattern::new(form)).any(|form| form.matches_in_any_case(table))
+            && forms
+                .iter()
+                .filter_map(|form| Pattern::new(form))
+                .any(|form| form.matches_in_any_case(table))
     }
 
     pub fn text(&self) -> String {

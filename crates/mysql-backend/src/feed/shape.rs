@@ -62,7 +62,8 @@ impl Shape {
     pub(super) fn of(&self, table: &Arc<Table>, types: Vec<String>) -> TableShape {
         let patterns = self.excluded.of(&table.database, &table.name);
         let is_excluded = |name: &str| patterns.iter().any(|it| it.matches_in_any_case(name));
-        let mut excluded: Vec<bool> = table.columns.iter().map(|it| is_excluded(&it.name)).collect();
+        let mut excluded: Vec<bool> =
+            table.columns.iter().map(|it| is_excluded(&it.name)).collect();
         let to_text = |kind: &String| match kind.as_str() {
             "uuid" if self.convert_types => Some(uuid as ToText),
             "inet4" | "inet6" if self.convert_types => Some(address as ToText),
@@ -100,7 +101,8 @@ impl TableShape {
     }
 
     pub fn convert(&self, column: usize, value: &mut Value) {
-        if let (Some(Some(to_text)), Value::Bytes { bytes, .. }) = (self.to_text.get(column), &*value)
+        if let (Some(Some(to_text)), Value::Bytes { bytes, .. }) =
+            (self.to_text.get(column), &*value)
             && let Some(text) = to_text(bytes)
         {
             *value = Value::text(text);
@@ -108,7 +110,12 @@ impl TableShape {
     }
 
     /// Appends the fields from `table` on, for images that it was applied to.
-    pub fn write(&self, before: Option<&Row>, after: Option<&Row>, out: &mut impl Write) -> io::Result<()> {
+    pub fn write(
+        &self,
+        before: Option<&Row>,
+        after: Option<&Row>,
+        out: &mut impl Write,
+    ) -> io::Result<()> {
         self.format.write(before, after, out)?;
         out.write_all(&self.types)
     }

@@ -72,18 +72,7 @@ pub fn follow(
         edit.set_incomplete(reason);
     }
     if let Some((exchange, other)) = &clauses.exchange {
-        let reason = format!("it has the rows of a partition of {name}");
-        match exchange {
-            Exchange::Created => {
-                let like = tables::like(edit, other.clone(), name);
-                let mut table = Table { partitions: None, ..like };
-                table.make_stale(Doubt::Rows, reason);
-                edit.create(table);
-            }
-            _ if !edit.resolves(other, false) => {}
-            Exchange::Swapped => edit.make_stale(other, Doubt::Rows, &reason),
-            Exchange::Absorbed => edit.remove(other),
-        }
+        exchange_partition(edit, name, exchange, other);
     }
     if let Some(to) = clauses.rename_to.as_ref().filter(|&to| to != name) {
         if session.mariadb && clauses.count > 1 {
@@ -96,6 +85,26 @@ pub fn follow(
             edit.make_stale_where(involved, Doubt::Keys, &reason);
         }
         tables::rename(edit, &[(name.clone(), to.clone())], if_exists);
+    }
+}
+
+fn exchange_partition(
+    edit: &mut Edit<'_>,
+    name: &TableName,
+    exchange: &Exchange,
+    other: &TableName,
+) {
+    let reason = format!("it has the rows of a partition of {name}");
+    match exchange {
+        Exchange::Created => {
+            let like = tables::like(edit, other.clone(), name);
+            let mut table = Table { partitions: None, ..like };
+            table.make_stale(Doubt::Rows, reason);
+            edit.create(table);
+        }
+        _ if !edit.resolves(other, false) => {}
+        Exchange::Swapped => edit.make_stale(other, Doubt::Rows, &reason),
+        Exchange::Absorbed => edit.remove(other),
     }
 }
 

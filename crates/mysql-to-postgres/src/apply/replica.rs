@@ -324,7 +324,12 @@ impl Replica {
         Ok(more)
     }
 
-    async fn step(&mut self, step: Step, changes: Option<Changes>, unfinished: Option<Lsn>) -> Result<(), Error> {
+    async fn step(
+        &mut self,
+        step: Step,
+        changes: Option<Changes>,
+        unfinished: Option<Lsn>,
+    ) -> Result<(), Error> {
         let Record { lsn, timestamp, .. } = step.record;
         let context = &mut self.catalog.schema.context;
         context.is_ahead =

@@ -35,9 +35,11 @@ pub fn decimal<T: for<'a> From<&'a str>>(kind: ColumnType, bytes: &[u8]) -> Opti
     let positive = bytes.first()? & 0x80 != 0;
     // The sign bit is inverted, and so are all bits of a negative number.
     let mask = if positive { 0 } else { 0xff };
-    let mut plain = bytes.iter().zip(0..).map(|(byte, at)| byte ^ mask ^ if at == 0 { 0x80 } else { 0 });
+    let mut plain =
+        bytes.iter().zip(0..).map(|(byte, at)| byte ^ mask ^ if at == 0 { 0x80 } else { 0 });
     let mut group = |count: usize| {
-        let value = plain.by_ref().take(BYTES[count]).fold(0, |sum, byte| sum << 8 | u64::from(byte));
+        let value =
+            plain.by_ref().take(BYTES[count]).fold(0, |sum, byte| sum << 8 | u64::from(byte));
         Some(value).filter(|value| *value < 10_u64.pow(count as u32))
     };
     let (whole, mut digits, mut has_digit) = (precision - scale, Digits::default(), false);

@@ -35,7 +35,6 @@ impl Envelope {
             commit_time: Time::from_micros(of.commit_micros).to_string(),
         }
     }
-
 }
 
 /// What consecutive lines begin with. A line is this, [`Opening::write`]'s fields, further [`field`]s and `}`.
@@ -54,10 +53,19 @@ impl Opening {
 
     /// Begins a line. `plimsoll tail` relies on the order of these fields.
     #[inline]
-    pub fn write(&self, (index, last): (u64, bool), op: &str, out: &mut impl Write) -> io::Result<()> {
+    pub fn write(
+        &self,
+        (index, last): (u64, bool),
+        op: &str,
+        out: &mut impl Write,
+    ) -> io::Result<()> {
         out.write_all(&self.0)?;
         out.write_all(itoa::Buffer::new().format(index).as_bytes())?;
-        out.write_all(if last { b",\"last\":true,\"op\":\"" } else { b",\"last\":false,\"op\":\"" })?;
+        out.write_all(if last {
+            b",\"last\":true,\"op\":\""
+        } else {
+            b",\"last\":false,\"op\":\""
+        })?;
         out.write_all(op.as_bytes())?;
         out.write_all(b"\"")
     }
@@ -107,14 +115,23 @@ impl RowFormat {
         }
         RowFormat {
             table: format!(",\"table\":{},\"before\":", json(&name)).into(),
-            columns: table.columns.iter().map(|it| format!(",{}:", json(&it.name)).into()).collect(),
+            columns: table
+                .columns
+                .iter()
+                .map(|it| format!(",{}:", json(&it.name)).into())
+                .collect(),
             ending: ending.into(),
         }
     }
 
     /// Appends the fields from `table` on.
     #[inline]
-    pub fn write(&self, before: Option<&Row>, after: Option<&Row>, out: &mut impl Write) -> io::Result<()> {
+    pub fn write(
+        &self,
+        before: Option<&Row>,
+        after: Option<&Row>,
+        out: &mut impl Write,
+    ) -> io::Result<()> {
         out.write_all(&self.table)?;
         self.image(before, out)?;
         out.write_all(b",\"after\":")?;

@@ -211,7 +211,9 @@ fn convert(column: &Column, bytes: Vec<u8>) -> Option<Value> {
         },
         DATETIME | TIMESTAMP => {
             let (day, clock) = text.split_once(' ')?;
-            Value::text([day, "T", clock, if column.kind.code == TIMESTAMP { "Z" } else { "" }].concat())
+            Value::text(
+                [day, "T", clock, if column.kind.code == TIMESTAMP { "Z" } else { "" }].concat(),
+            )
         }
         _ => Value::text(text),
     })

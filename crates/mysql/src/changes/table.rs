@@ -72,7 +72,9 @@ impl Column {
     pub(super) fn is_utf8(&self, bytes: &[u8]) -> bool {
         self.charset.is_some_and(|charset| {
             charset.is_utf8()
-                || !self.verbatim && charset.extends_ascii() && bytes.is_ascii()
+                || !self.verbatim
+                    && charset.extends_ascii()
+                    && bytes.is_ascii()
                     && (self.convert_charsets || charset.text(b"").is_some())
         })
     }

@@ -152,7 +152,9 @@ pub fn in_json(code: u8, bytes: &[u8]) -> Option<String> {
     let digits = match code {
         10 => out.packed_day(whole >> 17),
         11 => out.sign(value < 0).packed_clock(whole).fraction(micros),
-        7 | 12 => out.packed_day(whole >> 17).push(b' ').packed_clock(whole & 0x1_ffff).fraction(micros),
+        7 | 12 => {
+            out.packed_day(whole >> 17).push(b' ').packed_clock(whole & 0x1_ffff).fraction(micros)
+        }
         _ => return None,
     };
     digits.text().map(str::to_owned)
@@ -164,7 +166,8 @@ mod tests {
 
     #[test]
     fn texts() {
-        let text = |code, meta, bytes: &[u8]| text(ColumnType { code, meta }, bytes).unwrap().to_string();
+        let text =
+            |code, meta, bytes: &[u8]| text(ColumnType { code, meta }, bytes).unwrap().to_string();
         assert_eq!(text(10, 0, &[0x21, 0x00, 0x00]), "0000-01-01");
         assert_eq!(text(19, 2, &[0x7f, 0xff, 0xff, 0xff]), "-00:00:00.01");
         assert_eq!(text(19, 0, &[0x80, 0x00, 0x00]), "00:00:00");

@@ -47,7 +47,9 @@ fn each_line(of: &Transaction, mariadb: bool) -> Result<Vec<Result<String, Error
         check_values(&row)?;
         let mut line = Vec::new();
         Opening::new(&envelope).write((index, last), row.operation.name(), &mut line).unwrap();
-        RowFormat::new(&row.table).write(row.before.as_ref(), row.after.as_ref(), &mut line).unwrap();
+        RowFormat::new(&row.table)
+            .write(row.before.as_ref(), row.after.as_ref(), &mut line)
+            .unwrap();
         Ok(String::from_utf8(line).unwrap() + "}")
     };
     Ok(numbered(Changes::of(of, dialect)?).map(line).collect())
@@ -78,7 +80,8 @@ fn the_corpus_is_decoded_into_lines() {
 #[test]
 fn tables_of_an_earlier_transaction_give_the_same_changes() {
     for (file, mariadb) in CORPUS {
-        let (one, dialect) = (transaction(&rows_of(file)), Dialect { checksum: Checksum::Crc32, mariadb });
+        let (one, dialect) =
+            (transaction(&rows_of(file)), Dialect { checksum: Checksum::Crc32, mariadb });
         let mut first = Changes::of(&one, dialect).unwrap();
         let expected: Vec<Change> = first.by_ref().map(Result::unwrap).collect();
         let again = Changes::of(&one, dialect).unwrap().with_tables(first.take_tables());

@@ -9,9 +9,7 @@ use wal::{Transaction, TransactionClass};
 
 use super::outline::Outline;
 use super::statement::{excerpt, is_dml, query_body};
-use super::{
-    DeclaredColumns, Dialect, EXPANDED_MAX, Error, Table, Value, statement_text,
-};
+use super::{DeclaredColumns, Dialect, EXPANDED_MAX, Error, Table, Value, statement_text};
 use crate::binlog::reader::Reader;
 use crate::binlog::{
     Checksum, Event, EventKind, Events, Image, QueryEvent, QueryRole, RowsEvent, TableMap,
@@ -305,9 +303,10 @@ impl Changes {
         let Some(body) = query_body(event, self.dialect.checksum)? else { return Ok(None) };
         let query = QueryEvent::decode(&body)?;
         // Rolled-back rows are left out, but a statement may have had effects that no rollback undoes.
-        let has_savepoints = self.outline.as_ref().is_none_or(|outline| {
-            self.report_statements && outline.rolls_back && outline.has_dml
-        });
+        let has_savepoints = self
+            .outline
+            .as_ref()
+            .is_none_or(|outline| self.report_statements && outline.rolls_back && outline.has_dml);
         match query.role() {
             QueryRole::Begin
             | QueryRole::Commit
@@ -364,14 +363,19 @@ fn row(
         _ => Operation::Insert,
     };
     let image = |exists: bool| {
-        exists.then(|| Row { table: Arc::clone(table), values: Vec::with_capacity(table.columns.len()) })
+        exists.then(|| Row {
+            table: Arc::clone(table),
+            values: Vec::with_capacity(table.columns.len()),
+        })
     };
-    let (mut before, mut after) = (image(operation != Operation::Insert), image(operation != Operation::Delete));
+    let (mut before, mut after) =
+        (image(operation != Operation::Insert), image(operation != Operation::Delete));
     // The JSON documents of the before image, for differences.
     let (mut documents, mut wrong) = (Vec::new(), None);
     let next = rows.row(&table.map, 0, *offset, &mut |cell| {
         let Some(column) = table.columns.get(cell.column) else { return };
-        let old = documents.iter().find(|(index, _)| *index == cell.column).map(|(_, bytes)| *bytes);
+        let old =
+            documents.iter().find(|(index, _)| *index == cell.column).map(|(_, bytes)| *bytes);
         let image = if cell.image == Image::Before { &mut before } else { &mut after };
         match (Value::read(column, table.detail, (&cell, &event.raw), old), image) {
             (Some(value), Some(image)) => image.values.push((cell.column, value)),

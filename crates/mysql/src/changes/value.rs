@@ -64,7 +64,8 @@ impl Value {
     #[inline]
     pub fn write_json(&self, out: &mut impl Write) -> io::Result<()> {
         // Without an early exit, the compiler checks many bytes at once.
-        let escapes = |found, byte: &u8| found | (*byte < b' ') | (*byte == b'"') | (*byte == b'\\');
+        let escapes =
+            |found, byte: &u8| found | (*byte < b' ') | (*byte == b'"') | (*byte == b'\\');
         match self {
             Value::Integer(number) => out.write_all(itoa::Buffer::new().format(*number).as_bytes()),
             Value::Text(text) if !text.as_bytes().iter().fold(false, escapes) => {
@@ -147,7 +148,8 @@ pub(super) fn digits(number: impl itoa::Integer) -> Value {
 /// The value of a string column.
 pub(super) fn text(column: &Column, bytes: Vec<u8>) -> Value {
     match column.is_utf8(&bytes) {
-        true => String::from_utf8(bytes).map_or_else(|wrong| converted(column, wrong.into_bytes().into()), Value::text),
+        true => String::from_utf8(bytes)
+            .map_or_else(|wrong| converted(column, wrong.into_bytes().into()), Value::text),
         false => converted(column, bytes.into()),
     }
 }
@@ -173,7 +175,11 @@ fn converted(column: &Column, bytes: Bytes) -> Value {
 }
 
 fn document(column: &Column, json: Json) -> Value {
-    if column.verbatim && json.is_utf8() { Value::Document(json) } else { document_text(json.text()) }
+    if column.verbatim && json.is_utf8() {
+        Value::Document(json)
+    } else {
+        document_text(json.text())
+    }
 }
 
 /// A document whose text is not UTF-8 is bytes, like such a value of a text column.

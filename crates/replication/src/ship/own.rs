@@ -60,7 +60,11 @@ struct CommitPoint {
 
 impl CommitPoint {
     /// Returns only when the log has stopped. Cancel-safe.
-    async fn send(&mut self, context: &SenderContext, refusals: &mpsc::Sender<Refusal>) -> log::Error {
+    async fn send(
+        &mut self,
+        context: &SenderContext,
+        refusals: &mpsc::Sender<Refusal>,
+    ) -> log::Error {
         loop {
             if self.current.wait_for(|commit| *commit > self.sent).await.is_err() {
                 // The end of the epoch is reported by the task that counts the quorum.
@@ -101,8 +105,19 @@ impl OwnLog {
         let (refusals, refused) = mpsc::channel(1);
         let others = others.into();
         let (progress, commit) = (context.log.progress(), context.commit.clone());
-        let commit_point = CommitPoint { current: commit.clone(), sent: None, delay: CommitDelay::default() };
-        OwnLog { context, others, progress, commit, refusals, refused, aside: None, stuck: None, commit_point }
+        let commit_point =
+            CommitPoint { current: commit.clone(), sent: None, delay: CommitDelay::default() };
+        OwnLog {
+            context,
+            others,
+            progress,
+            commit,
+            refusals,
+            refused,
+            aside: None,
+            stuck: None,
+            commit_point,
+        }
     }
 
     /// Replaces the members from which missing records are fetched.

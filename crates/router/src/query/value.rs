@@ -106,7 +106,7 @@ fn of_bytes(column: &Column, bytes: Vec<u8>) -> Value {
         }
         ColumnType::MYSQL_TYPE_GEOMETRY => {
             if let Some((srid, wkb)) = bytes.split_first_chunk::<4>() {
-                return Value::Geometry { srid: u32::from_le_bytes(*srid), wkb: wkb.to_vec().into() };
+                return Value::Geometry { srid: u32::from_le_bytes(*srid), wkb: wkb.to_vec() };
             }
         }
         ColumnType::MYSQL_TYPE_VECTOR => {

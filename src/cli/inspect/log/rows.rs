@@ -9,7 +9,9 @@ use super::line;
 use crate::changes::statement::is_dml;
 use crate::changes::{Change, RowChange, credentials};
 use crate::cli::inspect::Conversions;
-use crate::feed::{Committed, Content, Definitions, Encoder, Error, Language, Out, Shape, Step, Tables};
+use crate::feed::{
+    Committed, Content, Definitions, Encoder, Error, Language, Out, Shape, Step, Tables,
+};
 use crate::terminal::escape;
 
 #[derive(Debug, Clone, Copy)]
@@ -47,11 +49,17 @@ impl Printer {
             catch_up: None,
         };
         let definitions = Arc::new(Definitions::new(reader.clone(), None));
-        let (is_wal, encoder) = (wal::postgres::holds_wal(reader), Encoder::new(content, Arc::clone(&definitions)));
+        let (is_wal, encoder) =
+            (wal::postgres::holds_wal(reader), Encoder::new(content, Arc::clone(&definitions)));
         Printer { options, is_wal, definitions, encoder, undecoded: 0 }
     }
 
-    pub fn record(&mut self, out: &mut impl Write, log: &mut Committed, step: &Step) -> anyhow::Result<()> {
+    pub fn record(
+        &mut self,
+        out: &mut impl Write,
+        log: &mut Committed,
+        step: &Step,
+    ) -> anyhow::Result<()> {
         let (json, decodes) = (self.options.json, !self.options.heads && !self.is_wal);
         if !(json && decodes && step.transaction().is_some()) {
             line::write(out, step.epoch, &step.record, json)?;
@@ -75,7 +83,11 @@ impl Printer {
         };
         self.undecoded += 1;
         Ok(match json {
-            true => writeln!(out, "{}", serde_json::json!({ "lsn": step.record.lsn, "code": code, "error": error })),
+            true => writeln!(
+                out,
+                "{}",
+                serde_json::json!({ "lsn": step.record.lsn, "code": code, "error": error })
+            ),
             false => writeln!(out, "  {code}: {}", escape::line(error)),
         }?)
     }
@@ -86,7 +98,9 @@ impl Printer {
         self.definitions.see(&step.record.body);
         let Some(changes) = log.logged_changes(step)? else { return Ok(()) };
         self.definitions.advance(lsn);
-        let changes = changes.convert_charsets(self.options.conversions.convert_charsets).report_statements(true);
+        let changes = changes
+            .convert_charsets(self.options.conversions.convert_charsets)
+            .report_statements(true);
         for change in changes.with_declared_columns(self.definitions.clone()) {
             let change = change.map_err(|source| Error::Changes { lsn, source })?;
             self.definitions.follow(&change);

@@ -44,7 +44,15 @@ fn dumped(dir: &Path, from: u64, limit: Option<u64>, json: bool) -> String {
         dir,
         Lsn::new(from),
         limit,
-        PrintOptions { json, heads: true, conversions: crate::cli::inspect::Conversions { convert_charsets: true, convert_types: true }, report_statements: false },
+        PrintOptions {
+            json,
+            heads: true,
+            conversions: crate::cli::inspect::Conversions {
+                convert_charsets: true,
+                convert_types: true,
+            },
+            report_statements: false,
+        },
     )
     .unwrap();
     assert_eq!(code, ExitCode::SUCCESS);

@@ -24,7 +24,11 @@ pub(super) struct Acknowledger {
 
 impl Acknowledger {
     /// `label` begins its messages.
-    pub fn start(agents: Vec<Agent>, consumer: ConsumerName, label: String) -> io::Result<Acknowledger> {
+    pub fn start(
+        agents: Vec<Agent>,
+        consumer: ConsumerName,
+        label: String,
+    ) -> io::Result<Acknowledger> {
         let (owed, (wake, woken)) = (Arc::default(), sync_channel(1));
         let worker = Worker { agents, consumer, label, owed: Arc::clone(&owed), failures: 0 };
         let thread = std::thread::Builder::new().spawn(move || worker.run(&woken))?;
@@ -50,7 +54,9 @@ impl Acknowledger {
     fn finish(&mut self) -> io::Result<()> {
         let Some((wake, thread)) = self.running.take() else { return Ok(()) };
         drop(wake);
-        thread.join().unwrap_or_else(|_| Err(io::Error::other("the acknowledging thread has failed")))
+        thread
+            .join()
+            .unwrap_or_else(|_| Err(io::Error::other("the acknowledging thread has failed")))
     }
 }
 
@@ -74,7 +80,8 @@ impl Worker {
     fn run(mut self, woken: &Receiver<()>) -> io::Result<()> {
         let (mut unstored, mut sent_at) = (None, Instant::now());
         loop {
-            let woken = woken.recv_timeout(if unstored.is_some() { ACK_EVERY } else { Duration::MAX });
+            let woken =
+                woken.recv_timeout(if unstored.is_some() { ACK_EVERY } else { Duration::MAX });
             let newer = self.owed.lock().unwrap_or_else(PoisonError::into_inner).take();
             if newer.is_some() {
                 stdout::sync()?;

@@ -29,13 +29,19 @@ pub(super) enum End {
 
 impl End {
     fn of(status: u16, why: Coded) -> End {
-        if status >= 500 { End::Lost(format!("{} ({})", why.text, why.code)) } else { End::Refused(why) }
+        if status >= 500 {
+            End::Lost(format!("{} ({})", why.text, why.code))
+        } else {
+            End::Refused(why)
+        }
     }
 
     fn of_response(status: u16, body: &[u8]) -> End {
         let reported = Head::read(body).and_then(|head| Some(Coded::new(head.code?, head.error?)));
         let unexpected = || {
-            End::Lost(format!("unexpected response with HTTP status {status}; check that this is an agent.http address"))
+            End::Lost(format!(
+                "unexpected response with HTTP status {status}; check that this is an agent.http address"
+            ))
         };
         reported.map_or_else(unexpected, |why| End::of(status, why))
     }
@@ -65,7 +71,10 @@ pub(super) enum Agent {
 impl Agent {
     pub fn remote(client: Client, addresses: &[String]) -> Vec<Agent> {
         let client = Arc::new(client);
-        addresses.iter().map(|address| Agent::Remote(Arc::clone(&client), address.clone())).collect()
+        addresses
+            .iter()
+            .map(|address| Agent::Remote(Arc::clone(&client), address.clone()))
+            .collect()
     }
 
     /// A failure of this agent, for a message.
@@ -82,7 +91,8 @@ impl Agent {
             Agent::Own(feeds) => return Ok(Box::new(feeds.open(path)?.map(Ok))),
             Agent::Remote(client, address) => (client, address),
         };
-        let (status, body) = client.stream(address, path, WITHIN).map_err(|error| End::Lost(causes(&error)))?;
+        let (status, body) =
+            client.stream(address, path, WITHIN).map_err(|error| End::Lost(causes(&error)))?;
         if status != 200 {
             let mut text = Vec::new();
             // A refusal is short. If the body cannot be read, only the status is reported.
@@ -95,7 +105,9 @@ impl Agent {
     /// Stores the consumer's offset. Without a token, it only reports that the consumer runs.
     pub fn acknowledge(&self, consumer: &ConsumerName, token: Option<&str>) -> Result<(), End> {
         let (client, address) = match self {
-            Agent::Own(feeds) => return Ok(feeds.acknowledge(consumer.to_string(), token.map(str::to_owned))?),
+            Agent::Own(feeds) => {
+                return Ok(feeds.acknowledge(consumer.to_string(), token.map(str::to_owned))?);
+            }
             Agent::Remote(client, address) => (client, address),
         };
         let (path, body) = (format!("/v1/consumers/{consumer}"), json!({ "token": token }));
@@ -114,9 +126,11 @@ fn watched(mut body: impl Read + Send + 'static, silence: Duration) -> io::Resul
     std::thread::Builder::new().spawn(move || {
         let mut buffer = vec![0; READ_BYTES];
         loop {
-            let read = body.read(&mut buffer).map(|length| Bytes::copy_from_slice(&buffer[..length]));
+            let read =
+                body.read(&mut buffer).map(|length| Bytes::copy_from_slice(&buffer[..length]));
             let has_failed = read.is_err();
-            if read.as_ref().is_ok_and(Bytes::is_empty) || sender.send(read).is_err() || has_failed {
+            if read.as_ref().is_ok_and(Bytes::is_empty) || sender.send(read).is_err() || has_failed
+            {
                 return;
             }
         }
@@ -124,8 +138,9 @@ fn watched(mut body: impl Read + Send + 'static, silence: Duration) -> io::Resul
     Ok(Box::new(std::iter::from_fn(move || match chunks.recv_timeout(silence) {
         Ok(chunk) => Some(chunk),
         Err(RecvTimeoutError::Disconnected) => None,
-        Err(RecvTimeoutError::Timeout) => {
-            Some(Err(io::Error::new(io::ErrorKind::TimedOut, format!("the agent has sent nothing for {silence:?}"))))
-        }
+        Err(RecvTimeoutError::Timeout) => Some(Err(io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("the agent has sent nothing for {silence:?}"),
+        ))),
     })))
 }

@@ -30,11 +30,14 @@ pub(super) fn start(
     let shared = Arc::new(Shared { wanted: wanted.clone(), ..Shared::default() });
     let ((lines, read), label) = (sync_channel(BATCHES_AHEAD), cluster.label.clone());
     // Try the source last, because it is the busiest.
-    let addresses: Vec<String> = cluster.members().into_iter().rev().filter_map(http_address).collect();
+    let addresses: Vec<String> =
+        cluster.members().into_iter().rev().filter_map(http_address).collect();
     let agents = Agent::remote(cluster.discovery.client(WITHIN)?, &addresses);
     let consumer = args.consumer.clone().filter(|_| !args.no_ack);
-    let acknowledger = consumer.map(|name| Acknowledger::start(agents.clone(), name, format!("{label}: ")));
-    let (inlet, args) = (Inlet::new(&label, lines.clone(), shared.clone()), Args { no_ack: true, ..args.clone() });
+    let acknowledger =
+        consumer.map(|name| Acknowledger::start(agents.clone(), name, format!("{label}: ")));
+    let (inlet, args) =
+        (Inlet::new(&label, lines.clone(), shared.clone()), Args { no_ack: true, ..args.clone() });
     let follow = move || {
         let ended = follower::run(agents, args, inlet, format!("{label}: "));
         // The merge may have ended first.
@@ -42,7 +45,9 @@ pub(super) fn start(
     };
     std::thread::Builder::new().spawn(follow).context("cannot start a thread")?;
     let (heartbeats, watched) = (cluster.heartbeats()?, shared.clone());
-    std::thread::Builder::new().spawn(move || ask_for_heartbeats(heartbeats, &watched)).context("cannot start a thread")?;
+    std::thread::Builder::new()
+        .spawn(move || ask_for_heartbeats(heartbeats, &watched))
+        .context("cannot start a thread")?;
     Ok((read, shared, acknowledger.transpose()?))
 }
 

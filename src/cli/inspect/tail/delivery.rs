@@ -49,7 +49,11 @@ impl<P> Delivery<P> {
     /// A feed that starts after `position` has none of the lines so far.
     pub fn reached(&mut self, position: P) {
         let same = self.pending.pop_back_if(|(_, end, _)| *end == self.written);
-        self.pending.push_back((position, self.written, same.map_or_else(Instant::now, |(.., at)| at)));
+        self.pending.push_back((
+            position,
+            self.written,
+            same.map_or_else(Instant::now, |(.., at)| at),
+        ));
     }
 
     /// The positions that may be stored now, oldest first. Standard output must have been flushed.
@@ -59,9 +63,15 @@ impl<P> Delivery<P> {
 
     fn handled(&mut self, now: Instant) -> Vec<P> {
         let count = self.pending.partition_point(|(_, end, at)| {
-            *end <= self.handled || self.written - end >= self.trailing_bytes || now >= *at + BUFFERED_FOR
+            *end <= self.handled
+                || self.written - end >= self.trailing_bytes
+                || now >= *at + BUFFERED_FOR
         });
-        self.pending.drain(..count).inspect(|(_, end, _)| self.handled = *end).map(|(position, ..)| position).collect()
+        self.pending
+            .drain(..count)
+            .inspect(|(_, end, _)| self.handled = *end)
+            .map(|(position, ..)| position)
+            .collect()
     }
 }
 

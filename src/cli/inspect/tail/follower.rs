@@ -28,10 +28,16 @@ const SNAPSHOT_ATTEMPTS: u32 = 10;
 const LINE_MAX: u64 = 4 << 30;
 
 /// Runs until the feed is refused, or the sink fails. `label` begins its messages.
-pub(super) fn run(agents: Vec<Agent>, args: Args, sink: impl Sink, label: String) -> anyhow::Result<()> {
+pub(super) fn run(
+    agents: Vec<Agent>,
+    args: Args,
+    sink: impl Sink,
+    label: String,
+) -> anyhow::Result<()> {
     let is_sql = matches!(args.format, Format::Sql);
     let consumer = args.consumer.clone().filter(|_| !args.no_ack && !is_sql);
-    let acknowledger = consumer.map(|name| Acknowledger::start(agents.clone(), name, label.clone()));
+    let acknowledger =
+        consumer.map(|name| Acknowledger::start(agents.clone(), name, label.clone()));
     let mut tail = Tail {
         acknowledger: acknowledger.transpose()?,
         applied: args.from.clone().filter(|from| is_sql && is_token(from)),
@@ -120,7 +126,8 @@ impl<S: Sink> Tail<S> {
         }
         // A snapshot, and a large transaction in SQL, have no progress lines.
         let may_pause = self.is_sql || self.args.snapshot || self.args.snapshot_tables.is_some();
-        let opened = agent.open(&self.path(), if may_pause { Duration::MAX } else { self.read_timeout });
+        let opened =
+            agent.open(&self.path(), if may_pause { Duration::MAX } else { self.read_timeout });
         self.is_new = false;
         let chunks = match opened {
             Ok(chunks) => chunks,
@@ -157,7 +164,9 @@ impl<S: Sink> Tail<S> {
 
     /// The log need not be kept before the position that a script's target has.
     fn release_log(&mut self, agent: &Agent) -> Result<(), End> {
-        let Some((token, consumer)) = self.applied.as_ref().zip(self.args.consumer.as_ref()) else { return Ok(()) };
+        let Some((token, consumer)) = self.applied.as_ref().zip(self.args.consumer.as_ref()) else {
+            return Ok(());
+        };
         match agent.acknowledge(consumer, Some(token)) {
             Ok(()) => {}
             // Opening the feed creates the consumer at this position, or says what is wrong with the token.
@@ -168,13 +177,21 @@ impl<S: Sink> Tail<S> {
         Ok(())
     }
 
-    fn chunk(&mut self, chunk: &Bytes, unfinished: &mut Unfinished, in_parts: bool) -> io::Result<Option<End>> {
+    fn chunk(
+        &mut self,
+        chunk: &Bytes,
+        unfinished: &mut Unfinished,
+        in_parts: bool,
+    ) -> io::Result<Option<End>> {
         let not_a_feed = || Ok(Some(End::Lost("the response is not a change feed".to_owned())));
         let mut start = 0;
         while start < chunk.len() {
             let end = memchr::memchr(b'\n', &chunk[start..]).map(|at| start + at + 1);
             let (part, is_end) = (&chunk[start..end.unwrap_or(chunk.len())], end.is_some());
-            if in_parts && !is_end && matches!(unfinished, Unfinished::Held(held) if held.is_empty()) {
+            if in_parts
+                && !is_end
+                && matches!(unfinished, Unfinished::Held(held) if held.is_empty())
+            {
                 *unfinished = Unfinished::Written(chunk.slice(start..));
             }
             start += part.len();
@@ -216,7 +233,8 @@ impl<S: Sink> Tail<S> {
             }
         }
         // A snapshot may have the LSN of the change before it.
-        let place = head.lsn.map(|lsn| (lsn, head.index)).filter(|_| !head.is_progress() && !head.snapshot);
+        let place =
+            head.lsn.map(|lsn| (lsn, head.index)).filter(|_| !head.is_progress() && !head.snapshot);
         if place.is_some() && place <= self.written {
             return Ok(());
         }
@@ -287,9 +305,7 @@ impl<S: Sink> Tail<S> {
         if self.args.resumable && from.is_none() {
             add("resumable", "true");
         }
-        if let Some(tables) =
-            self.args.snapshot_tables.as_ref().filter(|_| !self.has_snapshot)
-        {
+        if let Some(tables) = self.args.snapshot_tables.as_ref().filter(|_| !self.has_snapshot) {
             add("snapshot_tables", tables);
         }
         self.args.content.parameters(self.whole.is_some(), self.is_sql, add);

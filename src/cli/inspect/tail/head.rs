@@ -85,8 +85,8 @@ fn number(bytes: &[u8]) -> Option<(u64, &[u8])> {
 
 #[cfg(test)]
 mod tests {
-    use plimsoll_mysql::changes::line::{Opening, field};
     use plimsoll_mysql::changes::Envelope;
+    use plimsoll_mysql::changes::line::{Opening, field};
     use proptest::prelude::*;
     use serde_json::json;
     use wal::{BinlogPosition, Lsn};

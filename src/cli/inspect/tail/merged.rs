@@ -13,10 +13,10 @@ use plimsoll_node::explain::MysqlOnly;
 use serde_json::json;
 
 use super::acknowledger::Acknowledger;
-use super::{Args, cluster_threads, stdout};
 use super::delivery::Delivery;
 use super::inlet::{Batch, Shared};
 use super::merge::{Item, Merge, Next};
+use super::{Args, cluster_threads, stdout};
 use crate::client::agents::require_mysql;
 use crate::client::clusters::{self, Cluster, in_parallel};
 use crate::explain::{Code, Coded};
@@ -52,7 +52,13 @@ pub(super) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let wanted = Arc::default();
     let feeds = clusters.iter().map(|cluster| {
         let (lines, shared, acknowledger) = cluster_threads::start(cluster, &args, &wanted)?;
-        Ok(Feed { label: cluster.label.clone(), lines, batch: Vec::new().into_iter(), shared, acknowledger })
+        Ok(Feed {
+            label: cluster.label.clone(),
+            lines,
+            batch: Vec::new().into_iter(),
+            shared,
+            acknowledger,
+        })
     });
     let printer = Printer {
         feeds: feeds.collect::<anyhow::Result<_>>()?,

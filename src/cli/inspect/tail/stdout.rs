@@ -11,7 +11,8 @@ use rustix::io::Errno;
 
 const BUFFER_BYTES: usize = 128 << 10;
 /// How the lines of `tail` begin.
-const OWN_LINES: [&[u8]; 4] = [b"{\"token\":\"", b"{\"cluster\":", b"{\"from\":\"timestamp:", b"{\"op\":\"resolved\""];
+const OWN_LINES: [&[u8]; 4] =
+    [b"{\"token\":\"", b"{\"cluster\":", b"{\"from\":\"timestamp:", b"{\"op\":\"resolved\""];
 
 pub(super) fn kind() -> io::Result<FileType> {
     Ok(FileType::from_raw_mode(fstat(io::stdout())?.st_mode))
@@ -27,7 +28,10 @@ pub(super) fn buffered() -> io::Result<BufWriter<File>> {
 pub(super) fn for_lines() -> io::Result<BufWriter<File>> {
     let mut out = buffered()?;
     let length = out.get_ref().metadata()?.len();
-    if kind()? != FileType::RegularFile || length == 0 || !fcntl_getfl(io::stdout())?.contains(OFlags::APPEND) {
+    if kind()? != FileType::RegularFile
+        || length == 0
+        || !fcntl_getfl(io::stdout())?.contains(OFlags::APPEND)
+    {
         return Ok(out);
     }
     // The shell has opened it only for writing, perhaps as another user.

@@ -12,8 +12,8 @@ use crate::apply::sql::effect::TableName;
 use crate::feed::cascades::Reach;
 use crate::feed::definitions::scan;
 use crate::feed::monitor::Monitor;
-use crate::schema;
 use crate::feed::{self, Committed, Content, Definitions, Encoder, Language, Out, Tables};
+use crate::schema;
 
 /// The filter for the changes between a token and a snapshot.
 #[derive(Debug, Clone)]
@@ -83,7 +83,12 @@ impl CatchUp {
             for reach in cascades {
                 let name = |table: &schema::TableName| (table.database.clone(), table.name.clone());
                 let is_added = |table: &TableName| self.added.wants_name(&table.0, &table.1);
-                if !reach.needed.iter().map(name).any(|table| is_added(&table) && table >= self.cursor.table) {
+                if !reach
+                    .needed
+                    .iter()
+                    .map(name)
+                    .any(|table| is_added(&table) && table >= self.cursor.table)
+                {
                     continue;
                 }
                 if !reach.changed.iter().map(name).all(|table| is_added(&table)) {
@@ -156,8 +161,15 @@ fn cascades(
 ) -> Result<Vec<Arc<Reach>>, feed::Error> {
     definitions.serve(tables.clone(), Monitor::default());
     let (tables, shape) = (tables.clone(), shape.clone());
-    let content = Content { tables, shape, language: Language::Json, report_statements: true, catch_up: None };
-    let (mut log, mut encoder) = (Committed::new(log.clone(), after, None), Encoder::new(content, definitions));
+    let content = Content {
+        tables,
+        shape,
+        language: Language::Json,
+        report_statements: true,
+        catch_up: None,
+    };
+    let (mut log, mut encoder) =
+        (Committed::new(log.clone(), after, None), Encoder::new(content, definitions));
     encoder.cascades.used = Some(Vec::new());
     let mut nowhere = Out::new(|_| Ok(()));
     while let Some(step) = log.next(Some(through))? {

@@ -111,8 +111,11 @@ impl Lines {
             tables.retain(|table| databases.iter().any(|database| database.name == table.database));
         }
         let mariadb = session.flavor() == Flavor::Mariadb;
-        let forms =
-            Forms { mariadb, convert_charsets: options.shape.convert_charsets, verbatim: options.sql };
+        let forms = Forms {
+            mariadb,
+            convert_charsets: options.shape.convert_charsets,
+            verbatim: options.sql,
+        };
         let (selected, special) = columns::select(session, &mut tables, forms).await?;
         // An update that moves a row across the cursor must have all its values.
         let image = session.value("SELECT @@GLOBAL.binlog_row_image").await?;
@@ -140,7 +143,11 @@ impl Lines {
         }
         let lines = Lines {
             position: token,
-            opening: opening(&cursor.as_ref().map_or_else(|| token.to_string(), |it| it.token(&token)), lsn, &token),
+            opening: opening(
+                &cursor.as_ref().map_or_else(|| token.to_string(), |it| it.token(&token)),
+                lsn,
+                &token,
+            ),
             lsn,
             index: 0,
             tables: readers,
@@ -158,7 +165,11 @@ impl Lines {
         let written = self.opening.write((self.index, last), op, out).and_then(|()| {
             out.extend_from_slice(b",\"snapshot\":true");
             body.write(out)?;
-            if self.warnings.is_empty() { Ok(()) } else { field("warnings", &std::mem::take(&mut self.warnings), out) }
+            if self.warnings.is_empty() {
+                Ok(())
+            } else {
+                field("warnings", &std::mem::take(&mut self.warnings), out)
+            }
         });
         written.expect("plain data, written to memory");
         out.extend_from_slice(b"}\n");

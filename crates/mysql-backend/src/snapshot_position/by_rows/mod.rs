@@ -146,7 +146,8 @@ fn changes(
     last: Lsn,
     probes: &Arc<Probes>,
 ) -> Option<(Vec<Lsn>, History)> {
-    let (mut reader, mut history) = (Committed::new(log.clone(), Some(base), None), History::default());
+    let (mut reader, mut history) =
+        (Committed::new(log.clone(), Some(base), None), History::default());
     let (mut lsns, mut count) = (vec![base], 0);
     while let Some(step) = reader.next(Some(last)).ok()? {
         let Some(changes) = reader.changes(&step).ok()? else { continue };

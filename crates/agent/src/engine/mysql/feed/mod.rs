@@ -223,26 +223,30 @@ pub(crate) fn last_line(error: feed::Error) -> Bytes {
 }
 
 /// Stores a consumer's offset durably. Without a token the offset stays, and the consumer counts as running.
-pub(crate) async fn acknowledge(parts: &MysqlParts, consumer: String, token: Option<String>) -> Result<Consumer, Refused> {
+pub(crate) async fn acknowledge(
+    parts: &MysqlParts,
+    consumer: String,
+    token: Option<String>,
+) -> Result<Consumer, Refused> {
     let name = name(consumer)?;
-        let ask = match token {
-            Some(token) => {
-                let (position, cursor) = Cursor::split(&token).map_err(bad)?;
-                let (token, lsn) = covered(parts, position).await?;
-                let token = cursor.map_or_else(|| token.to_string(), |cursor| cursor.token(&token));
-                let too_old = || bad("this token is older than the first record of the log");
-                ConsumerAsk::Acknowledge { name, lsn: lsn.ok_or_else(too_old)?, token }
-            }
-            None => {
-                let text = format!("there is no consumer {name}; open its feed first");
-                let known = find(parts, name.clone()).await?;
-                let known = known
-                    .ok_or_else(|| Refused::new(StatusCode::CONFLICT, Code::CONSUMER, text))?;
-                ConsumerAsk::Open { name, behind: known.acknowledged, subscription: None }
-            }
-        };
-        let now = parts.link.consumer(ask).await.map_err(no_answer)?;
-        now.into_iter().next().ok_or_else(broken_off)
+    let ask = match token {
+        Some(token) => {
+            let (position, cursor) = Cursor::split(&token).map_err(bad)?;
+            let (token, lsn) = covered(parts, position).await?;
+            let token = cursor.map_or_else(|| token.to_string(), |cursor| cursor.token(&token));
+            let too_old = || bad("this token is older than the first record of the log");
+            ConsumerAsk::Acknowledge { name, lsn: lsn.ok_or_else(too_old)?, token }
+        }
+        None => {
+            let text = format!("there is no consumer {name}; open its feed first");
+            let known = find(parts, name.clone()).await?;
+            let known =
+                known.ok_or_else(|| Refused::new(StatusCode::CONFLICT, Code::CONSUMER, text))?;
+            ConsumerAsk::Open { name, behind: known.acknowledged, subscription: None }
+        }
+    };
+    let now = parts.link.consumer(ask).await.map_err(no_answer)?;
+    now.into_iter().next().ok_or_else(broken_off)
 }
 
 pub(crate) fn name(text: String) -> Result<ConsumerName, Refused> {

@@ -87,11 +87,15 @@ impl Asked {
             describe_ddl,
         };
         let sql = matches!(self.format, Format::Sql);
-        if sql && (self.exclude_columns.is_some() || column_types || describe_ddl || self.resumable || added.is_some()) {
-            return Err(bad(
-                "exclude_columns, column_types, describe_ddl, resumable and \
-                 snapshot_tables need format=json",
-            ));
+        if sql
+            && (self.exclude_columns.is_some()
+                || column_types
+                || describe_ddl
+                || self.resumable
+                || added.is_some())
+        {
+            return Err(bad("exclude_columns, column_types, describe_ddl, resumable and \
+                 snapshot_tables need format=json"));
         }
         if self.snapshot && self.from.is_some() {
             return Err(bad("pass either snapshot=true or from"));

@@ -54,7 +54,13 @@ impl Request {
             false => Language::Json,
             true => Language::Sql(SqlEncoder::new(catalog(parts), self.without_triggers)),
         };
-        let content = Content { tables, shape, language, report_statements: self.report_statements, catch_up };
+        let content = Content {
+            tables,
+            shape,
+            language,
+            report_statements: self.report_statements,
+            catch_up,
+        };
         let encoder = Encoder::new(content, definitions::for_feed(parts));
         let (log, feeds, marks) = (parts.log.clone(), parts.feeds.clone(), self.marks);
         let archive = parts.archived.as_ref().and_then(Archived::proven);

@@ -111,7 +111,9 @@ async fn prepare(
     let (log, definitions) = (parts.log.reader().clone(), definitions::for_feed(parts));
     let (own, resumed) = (options.clone(), after.zip(cursor.clone()));
     let reading = spawn_blocking(move || match resumed {
-        Some((after, cursor)) => (Some(CatchUp::new(&log, (after, lsn), cursor, &own, definitions)), Vec::new()),
+        Some((after, cursor)) => {
+            (Some(CatchUp::new(&log, (after, lsn), cursor, &own, definitions)), Vec::new())
+        }
         None => {
             definitions.advance(lsn);
             (None, own.warnings(&definitions))

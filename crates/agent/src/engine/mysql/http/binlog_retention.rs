@@ -11,7 +11,7 @@ use serde::Deserialize;
 use wal::Lsn;
 
 use super::feed::Consumers;
-use super::feed_request::{Refused, bad, no_answer};
+use crate::engine::mysql::feed::request::{Refused, bad, no_answer};
 use crate::engine::mysql::parts::MysqlParts;
 
 /// Whether retention waits for a binlog reader.

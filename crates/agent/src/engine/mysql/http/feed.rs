@@ -40,7 +40,8 @@ pub(crate) async fn changes(
             let pieces = futures_util::stream::poll_fn(move |context| {
                 pieces.poll_recv(context).map(|piece| piece.map(Ok::<_, std::convert::Infallible>))
             });
-            ([(header::CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(pieces)).into_response()
+            ([(header::CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(pieces))
+                .into_response()
         }
         Err(refused) => refused.into_response(),
     }
