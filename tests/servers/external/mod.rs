@@ -13,6 +13,7 @@ mod released;
 mod scope;
 mod server;
 mod small_disk;
+mod unlogged;
 mod urls;
 mod workload;
 

@@ -155,6 +155,7 @@ impl Engine {
             (Backend::PostgresReplica(config), _) => on_own_thread(postgres_replica::role::run(
                 parts.replica(),
                 (*config).clone(),
+                mysql::definitions::asker(&parts),
                 cancellation,
             )),
             (Backend::Witness | Backend::Mysql(_), _) => tokio::spawn(async move {

@@ -1,5 +1,6 @@
 //! What the agent provides to the applier.
 
+use plimsoll_mysql_backend::feed::Ask;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::PostgresConfig;
 use plimsoll_node::token::GivenUp;
@@ -20,6 +21,8 @@ pub struct Inputs {
     pub visible: watch::Receiver<Option<Lsn>>,
     /// The source's agent.
     pub source: Locate,
+    /// Asks the source for a table's definition.
+    pub ask: Ask,
     /// The agent to copy tables from, if that is another.
     pub donor: Option<Locate>,
     /// When the server last answered a poll, while it is polled.

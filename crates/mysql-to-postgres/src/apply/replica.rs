@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use plimsoll_mysql::changes::{Change, Changes};
-use plimsoll_mysql_backend::feed::{self, Committed, Step};
+use plimsoll_mysql_backend::feed::{self, Ask, Committed, Step};
 use plimsoll_mysql_backend::seed::message::Cursor;
 use plimsoll_node::explain::{Code, Coded};
 use tokio::time::Instant;
@@ -20,6 +20,7 @@ use super::pending::Pending;
 use super::plan::Plan;
 use super::source::{Source, ZoneCheck};
 use super::statements::{Prepared, Statements};
+use super::unlogged::Checks;
 use crate::Error;
 use crate::connect::Session;
 use crate::convert::Replacements;
@@ -43,6 +44,7 @@ pub(super) struct Surroundings {
     pub selection: Arc<Selection>,
     pub log: LogReader,
     pub source: Source,
+    pub ask: Ask,
 }
 
 /// Only a copy has this. It changes no tables but those that it has loaded.
@@ -93,6 +95,7 @@ pub(super) struct Replica {
     /// Not recorded yet.
     pub replacements: Replacements,
     pub zone: ZoneCheck,
+    pub checks: Checks,
     // Derived from the catalog, and cleared when it changes.
     hints: Arc<Hints>,
     pub prepared: Prepared,
@@ -110,11 +113,12 @@ impl Replica {
         catalog: Catalog,
         position: Option<Position>,
     ) -> Result<Replica, Error> {
-        let Surroundings { selection, log, source } = around;
+        let Surroundings { selection, log, source, ask } = around;
         session.batch_execute(SETTINGS).await?;
         Ok(Replica {
             session,
             hints: Hints::new(&catalog.schema, &selection),
+            checks: Checks::new(log.clone(), ask),
             selection,
             log,
             source,
@@ -147,6 +151,7 @@ impl Replica {
             selection: Arc::clone(&self.selection),
             log: self.log.clone(),
             source: self.source.clone(),
+            ask: Arc::clone(&self.checks.ask),
         }
     }
 
@@ -270,6 +275,7 @@ impl Replica {
     /// commits. A table that fails is withdrawn if the batch can be repeated without it.
     pub async fn apply_batch(&mut self, last: Lsn) -> Result<bool, Error> {
         let Some(start) = self.position.filter(|at| at.lsn < last) else { return Ok(false) };
+        Box::pin(self.check_postponed()).await;
         let error = match self.apply_records(start, last).await {
             Ok(more) => return Ok(more),
             Err(error) => error,
@@ -340,6 +346,8 @@ impl Replica {
             self.zone = ZoneCheck::default();
             context.version = if context.mariadb { context.version } else { 0 };
             self.catalog.touch(None);
+            self.checks.forget_ids();
+            self.forget_plans();
         }
         if step.has_new_server() && self.catalog.schema.context.lacks_row_metadata {
             self.read_definitions_again("another server is the source".to_owned());
@@ -379,7 +387,7 @@ impl Replica {
             .with_declared_columns(self.hints.clone());
         for (number, change) in (1..).zip(changes) {
             match change.map_err(|source| feed::Error::Changes { lsn, source })? {
-                Change::Row(row) => self.row(&row).await?,
+                Change::Row(row) => self.row(lsn, &row).await?,
                 Change::Statement { database, text, event } => {
                     Box::pin(self.statement(lsn, &database, &text, &event)).await?
                 }

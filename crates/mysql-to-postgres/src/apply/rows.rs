@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures_util::future::{join, join_all};
 use plimsoll_mysql::binlog::RowsEvent;
 use plimsoll_mysql::changes::{self, RowChange, Value};
+use wal::Lsn;
 
 use super::binding::Binding;
 use super::foreign_keys::Link;
@@ -22,16 +23,21 @@ const FLUSH_BYTES: usize = 4 << 20;
 const ROW_OVERHEAD: usize = 128;
 
 impl Replica {
-    fn plan(&mut self, logged: &Arc<changes::Table>) -> Arc<Plan> {
+    fn known_plan(&mut self, logged: &Arc<changes::Table>) -> Option<Arc<Plan>> {
         if let Some(plan) = self.last_plan.as_ref().filter(|plan| Arc::ptr_eq(&plan.logged, logged))
         {
-            return Arc::clone(plan);
+            return Some(Arc::clone(plan));
         }
         let name = self.catalog.schema.context.table_name(&logged.database, &logged.name);
-        let plan = match self.plans.get(&name).filter(|plan| plan.logged == *logged) {
-            Some(plan) => Arc::clone(plan),
-            None => Arc::new(self.new_plan(name.clone(), logged)),
-        };
+        let plan = Arc::clone(self.plans.get(&name).filter(|plan| plan.logged == *logged)?);
+        Some(Arc::clone(self.last_plan.insert(plan)))
+    }
+
+    /// For a table map that differs from the table's last one, if only in its id.
+    async fn plan(&mut self, lsn: Lsn, logged: &Arc<changes::Table>) -> Arc<Plan> {
+        self.check_definition(lsn, logged).await;
+        let name = self.catalog.schema.context.table_name(&logged.database, &logged.name);
+        let plan = Arc::new(self.new_plan(name.clone(), logged));
         self.plans.insert(name, Arc::clone(&plan));
         Arc::clone(self.last_plan.insert(plan))
     }
@@ -95,8 +101,11 @@ impl Replica {
     }
 
     /// Applies one row's change, and its cascades.
-    pub(super) async fn row(&mut self, change: &RowChange) -> Result<(), Error> {
-        let plan = self.plan(&change.table);
+    pub(super) async fn row(&mut self, lsn: Lsn, change: &RowChange) -> Result<(), Error> {
+        let plan = match self.known_plan(&change.table) {
+            Some(plan) => plan,
+            None => Box::pin(self.plan(lsn, &change.table)).await,
+        };
         let Some(binding) = &plan.binding else { return Ok(()) };
         if plan.misleading.as_ref().is_some_and(Misleading::needs_zone) && self.zone_is_unknown() {
             Box::pin(self.ask_default_zone(None)).await;

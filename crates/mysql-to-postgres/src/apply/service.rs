@@ -123,7 +123,7 @@ impl Applier {
     }
 
     async fn open(&mut self) -> Result<Main, Error> {
-        let Inputs { config, member, log, identity, source, .. } = &self.inputs;
+        let Inputs { config, member, log, identity, source, ask, .. } = &self.inputs;
         let session = Box::pin(store::open(config, member, log.cluster())).await?;
         self.status.send_modify(|status| {
             status.version = Some(session.version.clone());
@@ -137,7 +137,8 @@ impl Applier {
         selection.collation.clone_from(&catalog.collation);
         store::deselected::refuse(&session, &catalog, &selection).await?;
         let source = Source { identity: identity.clone(), locate: Arc::clone(source) };
-        let around = Surroundings { selection: Arc::new(selection), log: log.clone(), source };
+        let (selection, ask) = (Arc::new(selection), Arc::clone(ask));
+        let around = Surroundings { selection, log: log.clone(), source, ask };
         let different = (findings::different(&session).await?, Instant::now());
         let replica = Replica::new(session, around, catalog, checkpoint.position).await?;
         if self.copier.is_idle() {

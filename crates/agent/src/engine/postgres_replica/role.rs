@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_mysql_backend::feed::Ask;
 use plimsoll_mysql_to_postgres::apply::{Applier, Inputs, Locate, Status, Tables};
 use plimsoll_mysql_to_postgres::store;
 use plimsoll_node::Error;
@@ -27,6 +28,7 @@ const RETRY: Duration = Duration::from_secs(1);
 pub(crate) async fn run(
     parts: ReplicaParts,
     config: PostgresConfig,
+    ask: Ask,
     stop: CancellationToken,
 ) -> Result<(), Error> {
     let log = LogProgress { visible: parts.log.visible(), written: parts.log.written() };
@@ -61,7 +63,7 @@ pub(crate) async fn run(
                 stop.cancelled().await;
             }
             () = parts.seed_requests.other_than(request.as_ref().map(|request| request.id)) => {}
-            never = Box::pin(apply(&parts, &config, &seen, request.as_ref(), &status)) => match never {},
+            never = Box::pin(apply(&parts, &config, &ask, &seen, request.as_ref(), &status)) => match never {},
         }
     }
     Ok(())
@@ -79,6 +81,7 @@ fn only_keep_the_log(parts: &ReplicaParts) {
 async fn apply(
     parts: &ReplicaParts,
     config: &PostgresConfig,
+    ask: &Ask,
     seen: &LogProgress,
     request: Option<&Request>,
     status: &watch::Sender<Status>,
@@ -91,7 +94,7 @@ async fn apply(
                 tokio::time::sleep(RETRY).await;
             }
         }
-        Applier::new(inputs(parts, config, seen, request), status.clone()).run().await
+        Applier::new(inputs(parts, config, ask, seen, request), status.clone()).run().await
     });
     loop {
         let mut now = changes.borrow_and_update().clone();
@@ -146,6 +149,7 @@ async fn start_rebuild(
 fn inputs(
     parts: &ReplicaParts,
     config: &PostgresConfig,
+    ask: &Ask,
     seen: &LogProgress,
     request: Option<&Request>,
 ) -> Inputs {
@@ -167,6 +171,7 @@ fn inputs(
         log: parts.log.reader().clone(),
         visible: seen.visible.clone(),
         source: locate(None),
+        ask: Arc::clone(ask),
         donor: options.from.map(|from| locate(Some(from))),
         last_answer: parts.measured.last_answer.clone(),
         max_rate: options.max_rate.or(config.max_copy_rate),

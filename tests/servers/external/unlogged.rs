@@ -1,0 +1,92 @@
+//! DDL with `sql_log_bin=0`, and what checking for it costs.
+
+use serde_json::json;
+
+use super::commands::has;
+use super::job::Job;
+use super::server::{Kind, Server};
+use crate::support::operator::SOON;
+use crate::support::postgres::Standalone;
+use crate::support::{Context, Result, Signal, ensure, wait};
+
+super::on_each_kind!(unlogged_ddl_puts_no_value_into_another_column);
+
+const SHOP: &str =
+    "CREATE DATABASE shop; CREATE TABLE shop.pay (id INT PRIMARY KEY, net INT, tax INT)";
+const TABLES: u64 = 40;
+
+async fn unlogged_ddl_puts_no_value_into_another_column(kind: Kind) -> Result<()> {
+    let (server, postgres) = tokio::try_join!(Server::start(kind, 1, ""), Standalone::start(&[]))?;
+    server.run(SHOP).await?;
+    let mut tail = Job::tail("reader", server.port, "")?;
+    tail.says("following").await?;
+    tables_share_a_login(&server, &tail).await?;
+    let mirror = Job::mirror(server.port, &postgres)?;
+    mirror.says("applying").await?;
+
+    // Only one of the two definitions fits each row.
+    tail.stop(Signal::Interrupt).await?;
+    server
+        .run(
+            "INSERT INTO shop.pay VALUES (1, 100, 19); SET sql_log_bin = 0; ALTER TABLE shop.pay ADD tip INT; \
+             SET sql_log_bin = 1; INSERT INTO shop.pay VALUES (2, 100, 19, 5)",
+        )
+        .await?;
+    tail.start()?;
+    prints(&tail, json!({"id": 1, "net": 100, "tax": 19})).await?;
+    prints(&tail, json!({"id": 2, "net": 100, "tax": 19, "tip": 5})).await?;
+    let query = "SELECT id, net, tax FROM shop.pay WHERE tip = 5 ORDER BY id";
+    has(&postgres, query, &["2|100|19"]).await.with_context(|| mirror.said())?;
+
+    // Both fit. Only MariaDB tells when the table was altered, in whole seconds.
+    server
+        .run(
+            "SET sql_log_bin = 0; ALTER TABLE shop.pay MODIFY tax INT AFTER id; SET sql_log_bin = 1; DO SLEEP(1.1); \
+             INSERT INTO shop.pay (id, net, tax, tip) VALUES (3, 100, 19, 5)",
+        )
+        .await?;
+    has(&postgres, query, &["2|100|19", "3|100|19"]).await.with_context(|| mirror.said())?;
+    let third = json!({"id": 3, "net": 100, "tax": 19, "tip": 5});
+    // A periodic record of the definitions may have come in between.
+    let has_stopped = wait::until("the feed decides", SOON, async || {
+        let has_stopped = tail.said().contains("start again with --snapshot");
+        let is_printed = tail.changes()?.iter().any(|change| change["after"]["id"] == 3);
+        ensure!(has_stopped || is_printed, "{}", tail.said());
+        Ok(has_stopped)
+    })
+    .await?;
+    if has_stopped {
+        ensure!(kind != Kind::Mariadb, "{}", tail.said());
+        tail = Job::tail("reader", server.port, "--snapshot")?;
+    }
+    prints(&tail, third).await?;
+    server.run("INSERT INTO shop.pay (id, net, tax) VALUES (4, 100, 19)").await?;
+    prints(&tail, json!({"id": 4, "net": 100, "tax": 19, "tip": null})).await?;
+    server.only_read()
+}
+
+async fn prints(tail: &Job, row: serde_json::Value) -> Result<()> {
+    tail.prints(row["id"].as_u64().context("no id")?).await?;
+    let changes = tail.changes()?;
+    let mut same = changes.iter().filter(|change| change["after"]["id"] == row["id"]);
+    ensure!(same.all(|change| change["after"] == row), "not {row}: {changes:#?}");
+    Ok(())
+}
+
+async fn tables_share_a_login(server: &Server, tail: &Job) -> Result<()> {
+    let logins = async || -> Result<u64> {
+        let row = server.rows("SHOW GLOBAL STATUS LIKE 'Connections'").await?.concat();
+        Ok(row.split('|').next_back().context("no value")?.parse()?)
+    };
+    let each = |sql: &str| {
+        let all = (0..TABLES).map(|at| sql.replace('#', &(100 + at).to_string()));
+        all.collect::<Vec<_>>().join(";")
+    };
+    server.run(&each("CREATE TABLE shop.t# (id INT PRIMARY KEY, b BINARY(16))")).await?;
+    let before = logins().await?;
+    server.run(&each("INSERT INTO shop.t# (id) VALUES (#)")).await?;
+    tail.prints(99 + TABLES).await?;
+    let made = logins().await? - before;
+    ensure!(made < TABLES / 2, "{made} logins for {TABLES} tables");
+    server.run(&each("DROP TABLE shop.t#")).await
+}
