@@ -8,7 +8,7 @@ use plimsoll_mysql::changes::{self, DeclaredColumns, Detail, Row, Value};
 use plimsoll_node::config::TypeOverride;
 
 use crate::layout::Selection;
-use crate::schema::{Context, Kind, RowDefinition, Schema, Table, TableName, has_type};
+use crate::schema::{Column, Context, Kind, RowDefinition, Schema, Table, TableName, has_type};
 
 /// For each column of the definition, its position in the table map.
 #[derive(Debug, Clone)]
@@ -97,36 +97,61 @@ pub(super) struct Hints {
 
 #[derive(Debug, Default)]
 struct Tables {
-    /// On MariaDB: the temporal columns that have a fraction.
-    fractions: HashMap<(TableName, String), u8>,
-    definitions: HashMap<TableName, RowDefinition>,
+    all: HashMap<TableName, Hint>,
     lower_case_names: bool,
+}
+
+#[derive(Debug)]
+struct Hint {
+    /// The temporal columns that have a fraction.
+    fractions: Vec<(String, u8)>,
+    definition: Option<RowDefinition>,
+}
+
+impl Hint {
+    fn of(table: &Table, mariadb: bool) -> Hint {
+        let fraction = |column: &Column| match column.kind {
+            Kind::Time(digits @ 1..)
+            | Kind::Datetime(digits @ 1..)
+            | Kind::Timestamp(digits @ 1..) => Some((column.name.clone(), digits)),
+            _ => None,
+        };
+        let fractions = table.columns.iter().filter_map(fraction).collect();
+        Hint { fractions, definition: RowDefinition::of(table, mariadb) }
+    }
+}
+
+impl Tables {
+    fn get(&self, database: &str, table: &str) -> Option<&Hint> {
+        let context = Context { lower_case_names: self.lower_case_names, ..Context::default() };
+        self.all.get(&context.table_name(database, table))
+    }
 }
 
 impl Hints {
     pub fn new(schema: &Schema, selection: &Arc<Selection>) -> Arc<Hints> {
         let hints = Hints { selection: Arc::clone(selection), tables: RwLock::default() };
-        hints.update(schema);
+        hints.replace(schema);
         Arc::new(hints)
     }
 
-    pub fn update(&self, Schema { context, tables: all }: &Schema) {
-        let mut tables = Tables { lower_case_names: context.lower_case_names, ..Tables::default() };
-        for table in all.values().filter(|_| context.mariadb) {
-            for column in &table.columns {
-                if let Kind::Time(digits @ 1..)
-                | Kind::Datetime(digits @ 1..)
-                | Kind::Timestamp(digits @ 1..) = column.kind
-                {
-                    tables.fractions.insert((table.name.clone(), column.name.clone()), digits);
+    pub fn replace(&self, schema: &Schema) {
+        *self.tables.write().unwrap_or_else(PoisonError::into_inner) = Tables::default();
+        self.update(schema, schema.tables.keys());
+    }
+
+    /// Only these tables have changed.
+    pub fn update<'a>(&self, schema: &Schema, names: impl IntoIterator<Item = &'a TableName>) {
+        let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
+        tables.lower_case_names = schema.context.lower_case_names;
+        for name in names {
+            match schema.tables.get(name) {
+                Some(table) => {
+                    tables.all.insert(name.clone(), Hint::of(table, schema.context.mariadb))
                 }
-            }
+                None => tables.all.remove(name),
+            };
         }
-        for (name, table) in all {
-            let definition = RowDefinition::of(table, context.mariadb);
-            tables.definitions.extend(definition.map(|it| (name.clone(), it)));
-        }
-        *self.tables.write().unwrap_or_else(PoisonError::into_inner) = tables;
     }
 
     fn tables(&self) -> RwLockReadGuard<'_, Tables> {
@@ -141,8 +166,9 @@ impl DeclaredColumns for Hints {
     }
 
     fn fraction(&self, database: &str, table: &str, column: &str) -> u8 {
-        let table = TableName { database: database.to_owned(), name: table.to_owned() };
-        self.tables().fractions.get(&(table, column.to_owned())).copied().unwrap_or(0)
+        let tables = self.tables();
+        let mut fractions = tables.get(database, table).into_iter().flat_map(|it| &it.fractions);
+        fractions.find(|(name, _)| name == column).map_or(0, |(_, digits)| *digits)
     }
 
     /// [`Binding::checked`] refuses a table that gets none.
@@ -151,9 +177,8 @@ impl DeclaredColumns for Hints {
             return Ok(None);
         }
         let tables = self.tables();
-        let context = Context { lower_case_names: tables.lower_case_names, ..Context::default() };
-        let definition =
-            tables.definitions.get(&context.table_name(&logged.database, &logged.name));
+        let hint = tables.get(&logged.database, &logged.name);
+        let definition = hint.and_then(|hint| hint.definition.as_ref());
         Ok(definition.and_then(|definition| definition.fit(logged).ok()))
     }
 

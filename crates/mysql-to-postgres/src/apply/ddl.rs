@@ -87,7 +87,9 @@ impl Replica {
             moves::drop_schema(&self.session, &names::schema(&self.selection.prefix, dropped))
                 .await?;
         }
-        self.catalog_changed();
+        let tables = outcome.changes.iter().flat_map(|it| it.before.iter().chain(&it.after));
+        let names = tables.map(|table| table.name.clone()).collect();
+        self.tables_changed(&names);
         Ok(())
     }
 

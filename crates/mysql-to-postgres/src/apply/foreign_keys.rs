@@ -104,56 +104,92 @@ pub(super) fn may_be_equal(one: &[u8], other: &[u8]) -> bool {
     })
 }
 
+/// `None` if the key has no effect: its columns do not exist, or the parent cannot have foreign keys.
+fn resolve(id: usize, child: &Table, key: &ForeignKey, parent: &Table) -> Option<Link> {
+    let positions = |table: &Table, names: &[String]| -> Option<Vec<usize>> {
+        names.iter().map(|name| table.position(name)).collect()
+    };
+    let columns = positions(child, &key.columns)?;
+    let parent_columns = positions(parent, &key.parent_columns)?;
+    if !parent.can_be_parent() || columns.len() != parent_columns.len() {
+        return None;
+    }
+    let kinds = columns.iter().zip(&parent_columns);
+    let kinds: Vec<_> = kinds
+        .map(|(own, theirs)| (&child.columns[*own].kind, &parent.columns[*theirs].kind))
+        .collect();
+    let is_collated = kinds.iter().any(|(own, _)| matches!(own, Kind::Text { .. }));
+    Some(Link {
+        id,
+        name: key.name.clone(),
+        is_collated,
+        is_doubtful: !matches(key, parent, &kinds),
+        is_opaque: !kinds.iter().all(is_comparable)
+            || is_collated && !is_unique(parent, &parent_columns),
+        pads: kinds.iter().any(|kinds| {
+            matches!(kinds, (Kind::Text { fixed: one, .. }, Kind::Text { fixed: other, .. }) if one != other)
+        }),
+        parent: key.parent.clone(),
+        parent_columns,
+        child: child.name.clone(),
+        columns,
+        on_delete: key.on_delete,
+        on_update: key.on_update,
+    })
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Links {
+    /// In the order of the children's names.
     by_parent: HashMap<TableName, Vec<Arc<Link>>>,
+    /// Both directions of all cascading keys, also of those that have no effect now.
+    children: HashMap<TableName, BTreeSet<TableName>>,
+    parents: HashMap<TableName, BTreeSet<TableName>>,
+    last_id: usize,
 }
 
 impl Links {
-    /// A key has no effect, and is left out, if its parent or columns do not exist or the parent cannot have foreign keys.
     pub fn new(catalog: &Catalog) -> Links {
         let mut links = Links::default();
-        for (id, (child, key)) in catalog.cascades().enumerate() {
-            let resolve = || {
-                let parent = catalog
-                    .schema
-                    .tables
-                    .get(&key.parent)
-                    .filter(|parent| parent.can_be_parent())?;
-                let columns: Vec<usize> =
-                    key.columns.iter().map(|name| child.position(name)).collect::<Option<_>>()?;
-                let parent_columns = key.parent_columns.iter().map(|name| parent.position(name));
-                let parent_columns: Vec<usize> = parent_columns.collect::<Option<_>>()?;
-                let kinds = columns.iter().zip(&parent_columns);
-                let kinds: Vec<_> = kinds
-                    .map(|(own, theirs)| (&child.columns[*own].kind, &parent.columns[*theirs].kind))
-                    .collect();
-                let is_collated = kinds.iter().any(|(own, _)| matches!(own, Kind::Text { .. }));
-                Some(Link {
-                    id,
-                    name: key.name.clone(),
-                    is_collated,
-                    is_doubtful: !matches(key, parent, &kinds),
-                    is_opaque: !kinds.iter().all(is_comparable)
-                        || is_collated && !is_unique(parent, &parent_columns),
-                    pads: kinds.iter().any(|kinds| {
-                        matches!(kinds, (Kind::Text { fixed: one, .. }, Kind::Text { fixed: other, .. }) if one != other)
-                    }),
-                    parent: key.parent.clone(),
-                    parent_columns,
-                    child: child.name.clone(),
-                    columns,
-                    on_delete: key.on_delete,
-                    on_update: key.on_update,
-                })
-            };
-            if let Some(link) =
-                resolve().filter(|link| link.columns.len() == link.parent_columns.len())
-            {
-                links.by_parent.entry(link.parent.clone()).or_default().push(Arc::new(link));
+        catalog.schema.tables.values().for_each(|child| links.add(catalog, child));
+        links
+    }
+
+    /// Only these tables have changed.
+    pub fn update(&mut self, catalog: &Catalog, names: &BTreeSet<TableName>) {
+        let children = names.iter().filter_map(|name| self.children.get(name)).flatten();
+        let affected: BTreeSet<TableName> = children.chain(names).cloned().collect();
+        let parents = affected.iter().filter_map(|child| self.parents.remove(child)).flatten();
+        for parent in parents.collect::<BTreeSet<_>>() {
+            if let Some(links) = self.by_parent.get_mut(&parent) {
+                links.retain(|link| !affected.contains(&link.child));
+            }
+            if let Some(children) = self.children.get_mut(&parent) {
+                children.retain(|child| !affected.contains(child));
+                if children.is_empty() {
+                    self.children.remove(&parent);
+                    self.by_parent.remove(&parent);
+                }
             }
         }
-        links
+        for child in affected.iter().filter_map(|name| catalog.schema.tables.get(name)) {
+            self.add(catalog, child);
+        }
+    }
+
+    fn add(&mut self, catalog: &Catalog, child: &Table) {
+        for key in child.foreign_keys.iter().filter(|key| key.cascades()) {
+            self.children.entry(key.parent.clone()).or_default().insert(child.name.clone());
+            self.parents.entry(child.name.clone()).or_default().insert(key.parent.clone());
+            self.last_id += 1;
+            let parent = catalog.schema.tables.get(&key.parent);
+            if let Some(link) = parent.and_then(|parent| resolve(self.last_id, child, key, parent))
+            {
+                let links = self.by_parent.entry(key.parent.clone()).or_default();
+                let at = links.partition_point(|other| other.child <= child.name);
+                links.insert(at, Arc::new(link));
+            }
+        }
     }
 
     pub fn from(&self, parent: &TableName) -> &[Arc<Link>] {
@@ -170,5 +206,44 @@ impl Links {
             }
         }
         found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use plimsoll_mysql::binlog::StatusVars;
+
+    use super::*;
+    use crate::schema::{self, Statement};
+
+    #[test]
+    fn updated_links_equal_new_ones() {
+        let mut catalog = Catalog::default();
+        catalog.schema.context.databases.insert("d".to_owned(), "utf8mb4".to_owned());
+        let mut links = Links::new(&catalog);
+        let all = |links: &Links| {
+            let one =
+                |it: &Arc<Link>| format!("{} {} {:?}", it.parent, it.child, it.parent_columns);
+            let lists =
+                links.by_parent.values().map(|list| list.iter().map(one).collect::<Vec<_>>());
+            lists.filter(|list| !list.is_empty()).collect::<BTreeSet<_>>()
+        };
+        for (text, count) in [
+            ("CREATE TABLE z (p INT, FOREIGN KEY (p) REFERENCES p (id) ON DELETE CASCADE)", 0),
+            ("CREATE TABLE p (id INT PRIMARY KEY)", 1),
+            ("CREATE TABLE c (p INT, FOREIGN KEY (p) REFERENCES p (id) ON DELETE SET NULL)", 2),
+            ("ALTER TABLE p ADD n INT FIRST", 2),
+            ("RENAME TABLE p TO q, z TO a", 2),
+            ("DROP TABLE c", 1),
+            ("DROP TABLE q", 0),
+        ] {
+            let session = StatusVars::default();
+            let statement = Statement { text, database: "d", session, seconds: 0, error: 0 };
+            let changes = schema::follow(&mut catalog.schema, &statement).changes;
+            let tables = changes.iter().flat_map(|it| it.before.iter().chain(&it.after));
+            links.update(&catalog, &tables.map(|table| table.name.clone()).collect());
+            assert_eq!(all(&links), all(&Links::new(&catalog)), "{text}");
+            assert_eq!(all(&links).iter().flatten().count(), count, "{text}");
+        }
     }
 }

@@ -188,9 +188,24 @@ impl Replica {
     /// Definitions or layouts have changed. No rows may be pending.
     pub fn catalog_changed(&mut self) {
         self.catalog.spread_staleness();
+        self.links = Links::new(&self.catalog);
+        self.hints.replace(&self.catalog.schema);
+        self.forget_statements();
+    }
+
+    /// The same for only these tables, at a cost that does not grow with the number of others.
+    pub fn tables_changed(&mut self, names: &BTreeSet<TableName>) {
+        if self.catalog.depends_on_doubted(names) {
+            self.catalog.spread_staleness();
+        }
+        self.links.update(&self.catalog, names);
+        self.hints.update(&self.catalog.schema, names);
+        self.forget_statements();
+    }
+
+    fn forget_statements(&mut self) {
         self.catalog.touch(None);
-        (self.prepared, self.links) = (Prepared::default(), Links::new(&self.catalog));
-        self.hints.update(&self.catalog.schema);
+        self.prepared = Prepared::default();
         self.forget_plans();
         self.orphans.clear();
     }

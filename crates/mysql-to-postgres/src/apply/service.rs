@@ -197,20 +197,23 @@ impl Applier {
     /// Commits the rows, the catalog and the checkpoint together (I8), and shows the result.
     pub(super) async fn commit(&mut self, main: &mut Main) -> Result<(), Error> {
         let Main { replica, checkpoint, summary, different } = main;
-        let mut is_changed = replica.catalog.is_changed();
+        // The tables that have changed. `None` stands for all.
+        let (mut is_changed, mut changed) = (replica.catalog.is_changed(), Some(BTreeSet::new()));
         if is_changed || !replica.replacements.0.is_empty() {
             replica.begin().await?;
-            replica.catalog.write(&replica.session).await?;
+            changed = Some(replica.catalog.write(&replica.session).await?);
             findings::add_replacements(&replica.session, std::mem::take(&mut replica.replacements))
                 .await?;
         }
         if is_changed || different.1.elapsed() >= BATCH_TIME {
             let now = findings::different(&replica.session).await?;
-            is_changed |= now != different.0;
+            if now != different.0 {
+                (is_changed, changed) = (true, None);
+            }
             *different = (now, Instant::now());
         }
         if is_changed {
-            *summary = Summary::of(replica, &different.0, &self.inputs.member);
+            summary.update(replica, changed, &different.0, &self.inputs.member);
             self.copier.forget_setbacks(summary);
         }
         let (at, has_advanced) = (replica.position, replica.position != checkpoint.position);

@@ -9,6 +9,7 @@ use plimsoll_node::explain::{Code, Coded};
 use super::replica::Replica;
 use super::source::needs_zone;
 use crate::schema::{Cause, Table, TableName};
+use crate::store::Catalog;
 
 /// Tables that an alarm names.
 const NAMED_MAX: usize = 3;
@@ -29,6 +30,8 @@ pub(super) struct Summary {
     pub stale: Option<Coded>,
     /// The alarm for those that may need an operator.
     pub stopped: Option<Coded>,
+    /// The tables that are not simply current, so that DDL need not look at the others. `None` without a position.
+    notable: Option<BTreeSet<TableName>>,
 }
 
 fn cause(table: &Table) -> Option<Cause> {
@@ -43,33 +46,91 @@ fn listed(mut items: Vec<String>, separator: &str) -> String {
     items.join(separator)
 }
 
+/// The schemas and names of the tables that `verify` has found different.
+type Different = BTreeSet<(String, String)>;
+
+fn differs(catalog: &Catalog, different: &Different, name: &TableName) -> bool {
+    let layout = catalog.layouts.get(name).filter(|_| !different.is_empty());
+    layout.is_some_and(|layout| different.contains(&(layout.schema.clone(), layout.name.clone())))
+}
+
+/// The quoted name of a table in PostgreSQL that is still to be renamed.
+fn misnamed(catalog: &Catalog, name: &TableName) -> Option<String> {
+    let layout = catalog.layouts.get(name).filter(|it| !it.is_named(&catalog.prefix, name));
+    layout.map(|layout| layout.quoted())
+}
+
+fn replicated<'a>(replica: &'a Replica, name: &TableName) -> Option<&'a Table> {
+    replica.catalog.schema.tables.get(name).filter(|table| replica.selection.replicates(table))
+}
+
 impl Summary {
-    /// `different`: the schemas and names of the tables that `verify` has found different.
-    pub fn of(
+    /// Only the `changed` tables differ from the last call. `None` stands for all.
+    pub fn update(
+        &mut self,
         replica: &Replica,
-        different: &BTreeSet<(String, String)>,
+        changed: Option<BTreeSet<TableName>>,
+        different: &Different,
+        member: &MemberName,
+    ) {
+        let catalog = &replica.catalog;
+        if replica.position.is_none() {
+            let stale = Some(Coded::new(Code::POSTGRES_COPYING, "all tables are being copied"));
+            let has_postponed_moves = catalog.postponed().next().is_some();
+            *self = Summary { stale, has_postponed_moves, ..Summary::default() };
+            return;
+        }
+        // `a.b`.`c` and `a`.`b.c` share an entry of `current`.
+        let has_dot = |name: &TableName| name.database.contains('.') || name.name.contains('.');
+        let changed = changed.filter(|names| self.notable.is_some() && !names.iter().any(has_dot));
+        let is_new = changed.is_none();
+        if is_new {
+            *self = Summary::default();
+        }
+        let all = || catalog.schema.tables.keys().chain(catalog.layouts.keys()).cloned().collect();
+        let mut notable = self.notable.take().unwrap_or_default();
+        for name in changed.unwrap_or_else(all) {
+            let (table, key) = (replicated(replica, &name), name.to_string());
+            let is_current = match misnamed(catalog, &name) {
+                Some(_) => Some(false),
+                None => table.map(|it| cause(it).is_none() && !differs(catalog, different, &name)),
+            };
+            let known = self.current.get(&key).copied();
+            // The status shares the map, so a change copies it.
+            match is_current {
+                _ if known == is_current
+                    || is_new && (known == Some(false) || is_current.is_none()) => {}
+                Some(is_current) => _ = Arc::make_mut(&mut self.current).insert(key, is_current),
+                None => _ = Arc::make_mut(&mut self.current).remove(&key),
+            }
+            if is_current == Some(false) || table.is_some_and(needs_zone) {
+                notable.insert(name);
+            } else {
+                notable.remove(&name);
+            }
+        }
+        let summary = Summary::of(replica, &notable, different, member);
+        *self = Summary { current: Arc::clone(&self.current), notable: Some(notable), ..summary };
+    }
+
+    /// All but `current`.
+    fn of(
+        replica: &Replica,
+        notable: &BTreeSet<TableName>,
+        different: &Different,
         member: &MemberName,
     ) -> Summary {
-        let Replica { catalog, selection, position, .. } = replica;
-        let postponed: Vec<String> = catalog.postponed().collect();
+        let catalog = &replica.catalog;
+        let dropped = catalog.dropped.iter().map(|layout| layout.quoted());
+        let postponed: Vec<String> =
+            dropped.chain(notable.iter().filter_map(|name| misnamed(catalog, name))).collect();
         let has_postponed_moves = !postponed.is_empty();
-        if position.is_none() {
-            let stale = Some(Coded::new(Code::POSTGRES_COPYING, "all tables are being copied"));
-            return Summary { stale, has_postponed_moves, ..Summary::default() };
-        }
-        let (mut current, mut waiting, mut is_complete) = (
-            BTreeMap::new(),
-            BTreeSet::new(),
-            catalog.incomplete.is_none() && !has_postponed_moves,
-        );
+        let mut waiting = BTreeSet::new();
+        let mut is_complete = catalog.incomplete.is_none() && !has_postponed_moves;
         let (mut stale, mut unfit, mut differing) = (Vec::new(), Vec::new(), Vec::new());
-        let replicated = || catalog.schema.tables.values().filter(|it| selection.replicates(it));
-        for table in replicated() {
+        let tables = || notable.iter().filter_map(|name| replicated(replica, name));
+        for table in tables() {
             let (name, why) = (&table.name, table.why_stale().unwrap_or_default());
-            let layout = catalog.layouts.get(name).filter(|_| !different.is_empty());
-            let differs = layout.is_some_and(|layout| {
-                different.contains(&(layout.schema.clone(), layout.name.clone()))
-            });
             let rebuild =
                 || format!("`plimsoll member rebuild {member} --table {name}` copies it again");
             match cause(table) {
@@ -78,7 +139,7 @@ impl Summary {
                 Some(Cause::Differs) => {
                     differing.push(format!("{name} has stopped: {why}; {}", rebuild()))
                 }
-                None if differs => differing
+                None if differs(catalog, different, name) => differing
                     .push(format!("verify has found a difference in {name}; {}", rebuild())),
                 None => {}
             }
@@ -86,11 +147,6 @@ impl Summary {
                 cause(table).filter(|cause| *cause != Cause::Differs).map(|_| name.clone()),
             );
             is_complete &= cause(table).is_none();
-            // `a.b`.`c` and `a`.`b.c` have one name here.
-            *current.entry(name.to_string()).or_insert(true) &= cause(table).is_none() && !differs;
-        }
-        if has_postponed_moves {
-            current.extend(catalog.misnamed().map(|(name, _)| (name.to_string(), false)));
         }
         let blocked = replica.obstacle.as_ref().filter(|_| has_postponed_moves).map(
             |Coded { code, text }| {
@@ -107,10 +163,9 @@ impl Summary {
         };
         Summary {
             is_complete,
-            current: Arc::new(current),
             waiting,
             has_postponed_moves,
-            needs_zone: replicated().any(needs_zone),
+            needs_zone: tables().any(needs_zone),
             stale: alarm(
                 Code::POSTGRES_COPYING,
                 "no token is honored for these until they are copied: ",
@@ -120,6 +175,7 @@ impl Summary {
             stopped: alarm(Code::POSTGRES_DIVERGED, "", differing, ". ")
                 .or_else(|| alarm(Code::POSTGRES_VALUE, "", unfit, ". "))
                 .or(blocked),
+            ..Summary::default()
         }
     }
 }

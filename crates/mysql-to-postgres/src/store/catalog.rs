@@ -84,8 +84,8 @@ impl Catalog {
         self.is_changed
     }
 
-    /// Writes the changes in the open transaction.
-    pub async fn write(&mut self, client: &Session) -> Result<(), Error> {
+    /// Writes the changes in the open transaction, and returns the tables that had some.
+    pub async fn write(&mut self, client: &Session) -> Result<BTreeSet<TableName>, Error> {
         let state = State {
             context: self.schema.context.clone(),
             dropped: self.dropped.clone(),
@@ -97,14 +97,15 @@ impl Catalog {
         client
             .execute(&client.own("UPDATE plimsoll.source SET state=$1"), &[&json(&state)])
             .await?;
-        for name in std::mem::take(&mut self.changed) {
+        let changed = std::mem::take(&mut self.changed);
+        for name in &changed {
             let delete = "DELETE FROM plimsoll.tables WHERE source_database=$1 AND source_table=$2";
             client.execute(&client.own(delete), &[&name.database, &name.name]).await?;
-            let Some(table) = self.schema.tables.get(&name) else { continue };
-            let layout = self.layouts.get(&name);
+            let Some(table) = self.schema.tables.get(name) else { continue };
+            let layout = self.layouts.get(name);
             let (schema, own) =
                 (layout.map(|layout| &layout.schema), layout.map(|layout| &layout.name));
-            let misnamed = layout.filter(|layout| !layout.is_named(&self.prefix, &name));
+            let misnamed = layout.filter(|layout| !layout.is_named(&self.prefix, name));
             let stale = table.why_stale().or(misnamed.map(|_| "it still has its old name"));
             let (stale, layout) = (stale.map(|why| why.replace('\0', "")), layout.map(json));
             let insert = "INSERT INTO plimsoll.tables VALUES ($1,$2,$3,$4,$5,$6,$7)";
@@ -116,7 +117,7 @@ impl Catalog {
                 .await?;
         }
         self.is_changed = false;
-        Ok(())
+        Ok(changed)
     }
 
     /// A table's definition and layout, if its rows are up to date.
@@ -199,6 +200,22 @@ impl Catalog {
             }
         }
         found
+    }
+
+    /// Whether the definition of one of these tables, or of one that cascades to it, is in doubt.
+    pub(crate) fn depends_on_doubted(&self, names: &BTreeSet<TableName>) -> bool {
+        let (mut open, mut seen) = (Vec::from_iter(names), BTreeSet::new());
+        while let Some(name) = open.pop() {
+            let Some(table) = self.schema.tables.get(name).filter(|_| seen.insert(name)) else {
+                continue;
+            };
+            if table.stale.is_some() {
+                return true;
+            }
+            let keys = table.foreign_keys.iter().filter(|key| key.cascades());
+            open.extend(keys.map(|key| &key.parent));
+        }
+        false
     }
 
     /// A table whose definition is in doubt may have unknown foreign keys, so nothing is known of what it cascades to.
