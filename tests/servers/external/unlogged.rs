@@ -21,7 +21,7 @@ async fn unlogged_ddl_puts_no_value_into_another_column(kind: Kind) -> Result<()
     let mut tail = Job::tail("reader", server.port, "")?;
     tail.says("following").await?;
     tables_share_a_login(&server, &tail).await?;
-    let mirror = Job::mirror(server.port, &postgres)?;
+    let mut mirror = Job::mirror(server.port, &postgres)?;
     mirror.says("applying").await?;
 
     // Only one of the two definitions fits each row.
@@ -62,7 +62,37 @@ async fn unlogged_ddl_puts_no_value_into_another_column(kind: Kind) -> Result<()
     prints(&tail, third).await?;
     server.run("INSERT INTO shop.pay (id, net, tax) VALUES (4, 100, 19)").await?;
     prints(&tail, json!({"id": 4, "net": 100, "tax": 19, "tip": null})).await?;
+    drop(tail);
+    an_undecodable_value_stops_only_its_table(&server, &postgres, &mut mirror).await?;
     server.only_read()
+}
+
+/// The row has a label that neither the log nor the server knows.
+async fn an_undecodable_value_stops_only_its_table(
+    server: &Server,
+    postgres: &Standalone,
+    mirror: &mut Job,
+) -> Result<()> {
+    let table = "CREATE TABLE shop.odd (id INT PRIMARY KEY, e ENUM('a'))";
+    server.run(&format!("{table}; INSERT INTO shop.odd VALUES (1, 'a')")).await?;
+    has(postgres, "SELECT id FROM shop.odd", &["1"]).await.with_context(|| mirror.said())?;
+    mirror.stop(Signal::Interrupt).await?;
+    server
+        .run(
+            "USE shop; SET sql_log_bin = 0; ALTER TABLE odd MODIFY e ENUM('a', 'b'); SET sql_log_bin = 1; BEGIN; \
+             INSERT INTO pay (id) VALUES (5); INSERT INTO odd VALUES (2, 'a'), (3, 'b'); \
+             INSERT INTO pay (id) VALUES (6); COMMIT; DELETE FROM odd WHERE id = 3; \
+             SET sql_log_bin = 0; ALTER TABLE odd MODIFY e ENUM('a')",
+        )
+        .await?;
+    mirror.start()?;
+    mirror.says("shop.odd, column e: invalid value").await?;
+    let ids = "SELECT id FROM shop.pay WHERE id > 4 ORDER BY id";
+    has(postgres, ids, &["5", "6"]).await.with_context(|| mirror.said())?;
+    let ids = "SELECT id FROM shop.odd ORDER BY id";
+    has(postgres, ids, &["1", "2"]).await.with_context(|| mirror.said())?;
+    ensure!(!mirror.said().contains("shop.pay"), "{}", mirror.said());
+    Ok(())
 }
 
 async fn prints(tail: &Job, row: serde_json::Value) -> Result<()> {

@@ -93,6 +93,8 @@ pub(super) struct Hints {
     selection: Arc<Selection>,
     /// It changes within a CREATE TABLE ... SELECT.
     tables: RwLock<Tables>,
+    /// The tables that are not decoded in this transaction, as `database.table`.
+    skipped: RwLock<Vec<String>>,
 }
 
 #[derive(Debug, Default)]
@@ -130,7 +132,8 @@ impl Tables {
 
 impl Hints {
     pub fn new(schema: &Schema, selection: &Arc<Selection>) -> Arc<Hints> {
-        let hints = Hints { selection: Arc::clone(selection), tables: RwLock::default() };
+        let (tables, skipped) = Default::default();
+        let hints = Hints { selection: Arc::clone(selection), tables, skipped };
         hints.replace(schema);
         Arc::new(hints)
     }
@@ -152,6 +155,10 @@ impl Hints {
                 None => tables.all.remove(name),
             };
         }
+    }
+
+    pub fn skip(&self, tables: &[String]) {
+        *self.skipped.write().unwrap_or_else(PoisonError::into_inner) = tables.to_vec();
     }
 
     fn tables(&self) -> RwLockReadGuard<'_, Tables> {
@@ -180,6 +187,11 @@ impl DeclaredColumns for Hints {
         let hint = tables.get(&logged.database, &logged.name);
         let definition = hint.and_then(|hint| hint.definition.as_ref());
         Ok(definition.and_then(|definition| definition.fit(logged).ok()))
+    }
+
+    fn wants_rows(&self, database: &str, table: &str) -> bool {
+        let skipped = self.skipped.read().unwrap_or_else(PoisonError::into_inner);
+        skipped.is_empty() || !skipped.contains(&format!("{database}.{table}"))
     }
 
     fn wants_bytes(&self, database: &str, table: &str, column: &str) -> bool {

@@ -5,7 +5,8 @@
 //! the `effects` of `foreign_keys`. `ddl` turns a statement into `moves` of tables, which `reshape` alters and whose
 //! `dependents` are kept. A drop or rename that is blocked is `postponed`, and a few statements need `questions` to the
 //! `source`. A table whose rows the log does not determine is stale until `copy` has loaded it again, in `rounds` that
-//! compare the `definitions` and end with a `swap`. So is one that the source has changed `unlogged`.
+//! compare the `definitions` and end with a `swap`. So is one that the source has changed `unlogged`, or that has an
+//! `undecodable` value.
 
 mod arrays;
 pub mod binding;
@@ -32,6 +33,7 @@ mod statements;
 mod status;
 mod summary;
 mod swap;
+mod undecodable;
 mod unlogged;
 mod waiting;
 

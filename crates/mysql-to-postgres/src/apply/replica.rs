@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use plimsoll_mysql::changes::{Change, Changes};
-use plimsoll_mysql_backend::feed::{self, Ask, Committed, Step};
+use plimsoll_mysql::changes::Changes;
+use plimsoll_mysql_backend::feed::{Ask, Committed, Step};
 use plimsoll_mysql_backend::seed::message::Cursor;
 use plimsoll_node::explain::{Code, Coded};
 use tokio::time::Instant;
@@ -33,7 +33,7 @@ use crate::store::{Catalog, Position};
 const SETTINGS: &str = "SET enable_seqscan=off; SET plan_cache_mode=force_generic_plan; SET max_parallel_workers_per_gather=0; \
     SELECT set_config('lock_timeout',(setting::bigint+250)::text,false) FROM pg_settings WHERE name='deadlock_timeout'";
 /// Rows or records between two chances for other tasks to run, and for a stop to be noticed.
-const YIELD_EVERY: usize = 1024;
+pub(super) const YIELD_EVERY: usize = 1024;
 /// During catch-up, a batch ends after the source's transaction that takes it over one of these.
 const BATCH_BYTES: usize = 4 << 20;
 pub(super) const BATCH_TIME: Duration = Duration::from_millis(250);
@@ -97,7 +97,7 @@ pub(super) struct Replica {
     pub zone: ZoneCheck,
     pub checks: Checks,
     // Derived from the catalog, and cleared when it changes.
-    hints: Arc<Hints>,
+    pub hints: Arc<Hints>,
     pub prepared: Prepared,
     pub plans: HashMap<TableName, Arc<Plan>>,
     pub last_plan: Option<Arc<Plan>>,
@@ -396,22 +396,7 @@ impl Replica {
             self.doubt_all("a transaction rolled back to a savepoint that a trigger may have set")
                 .await?;
         }
-        let changes = changes
-            .convert_charsets(true)
-            .report_statements(true)
-            .with_declared_columns(self.hints.clone());
-        for (number, change) in (1..).zip(changes) {
-            match change.map_err(|source| feed::Error::Changes { lsn, source })? {
-                Change::Row(row) => self.row(lsn, &row).await?,
-                Change::Statement { database, text, event } => {
-                    Box::pin(self.statement(lsn, &database, &text, &event)).await?
-                }
-            }
-            if number % YIELD_EVERY == 0 {
-                tokio::task::yield_now().await;
-            }
-        }
-        Ok(())
+        self.apply_changes(lsn, changes).await
     }
 
     pub async fn begin(&mut self) -> Result<(), Error> {
