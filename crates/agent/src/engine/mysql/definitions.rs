@@ -1,22 +1,19 @@
 //! Answers a reader's questions about tables and stored programs: at this member's server, or else at another's.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use plimsoll_mysql::server::{self, Session};
+use plimsoll_mysql::server;
 use plimsoll_mysql_backend::feed::{Answer, Ask, Definitions, Question};
 use plimsoll_node::cluster::{MemberName, causes};
-use plimsoll_node::config::ServerConfig;
 use plimsoll_replication::report::{MemberRole, View};
 use serde_json::json;
 use tokio::runtime::Handle;
-use tokio::time::{Instant, sleep, timeout};
-use wal::{Epoch, Lsn};
+use tokio::time::timeout;
+use wal::Lsn;
 
-use super::locks::yielding_session;
 use super::parts::MysqlParts;
-use super::session::check_server;
 use super::snapshot::position::logged;
 use crate::inquiry::{Inquiry, Peer};
 
@@ -24,26 +21,6 @@ use crate::inquiry::{Inquiry, Peer};
 const APPLIED_WITHIN: Duration = Duration::from_secs(1);
 /// For the log to get what the server had done when it answered.
 const LOGGED_WITHIN: Duration = Duration::from_secs(5);
-/// A session that nobody needed for so long is closed.
-const IDLE: Duration = Duration::from_secs(20);
-
-/// What the questions of all readers share. Clones share everything.
-#[derive(Clone, Default)]
-pub(crate) struct Questions {
-    /// The sessions that are not in use, with the most recent one last.
-    idle: Arc<Mutex<Vec<Kept>>>,
-    /// A reader has found that a table is not as the log says.
-    pub wants_record: Arc<AtomicBool>,
-}
-
-struct Kept {
-    session: Session,
-    /// The log's at the login. In another one, an external source's address may lead to another server.
-    epoch: Option<Epoch>,
-    used: Instant,
-    /// Keeps the task alive that closes it.
-    _alive: Arc<()>,
-}
 
 /// The last other member that has answered one reader.
 type Connection = Mutex<Option<(MemberName, Peer)>>;
@@ -132,13 +109,7 @@ pub(crate) async fn at_own_server(
         let waiting = watch.wait_for(|now| now.map(|(lsn, _)| lsn) >= applied);
         matches!(timeout(APPLIED_WITHIN, waiting).await, Ok(Ok(_)))
     };
-    let rows = async {
-        let mut kept = session(parts, &server.connection).await?;
-        let rows = question.ask(&mut kept.session).await?;
-        kept.used = Instant::now();
-        lock(&parts.questions.idle).push(kept);
-        Ok::<_, server::Error>(rows)
-    };
+    let rows = parts.questions.ask(&server.connection, &parts.log, question);
     let note =
         |error: &server::Error| tracing::debug!(error = causes(error), "definitions not known");
     let rows = Box::pin(rows).await.inspect_err(note).ok()?;
@@ -150,28 +121,4 @@ pub(crate) async fn at_own_server(
         _ => *parts.log.visible().borrow(),
     };
     Some(Answer { rows, through: through.filter(|_| is_current) })
-}
-
-/// An idle session that still works, or else a new one.
-async fn session(parts: &MysqlParts, server: &ServerConfig) -> Result<Kept, server::Error> {
-    let epoch = parts.log.reader().written().map(|last| last.epoch);
-    let idle = lock(&parts.questions.idle).pop();
-    if let Some(mut kept) = idle.filter(|kept| kept.epoch == epoch)
-        && kept.session.execute("DO 1").await.is_ok()
-    {
-        return Ok(kept);
-    }
-    let mut session = yielding_session(server).await?;
-    check_server(&mut session, &parts.log).await?;
-    let (alive, idle) = (Arc::new(()), Arc::downgrade(&parts.questions.idle));
-    let watched = Arc::downgrade(&alive);
-    tokio::spawn(async move {
-        while watched.strong_count() > 0 {
-            sleep(IDLE / 4).await;
-            if let Some(idle) = idle.upgrade() {
-                lock(&idle).retain(|kept| kept.used.elapsed() < IDLE);
-            }
-        }
-    });
-    Ok(Kept { session, epoch, used: Instant::now(), _alive: alive })
 }

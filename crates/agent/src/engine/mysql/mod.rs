@@ -26,6 +26,7 @@ pub(crate) mod locks;
 mod monitor;
 pub(crate) mod native;
 pub(crate) mod parts;
+mod questions;
 mod queued_ddl;
 pub(crate) mod rejoin;
 pub(crate) mod replica;

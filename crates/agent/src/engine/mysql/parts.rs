@@ -11,12 +11,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::applier_thread::ApplierThread;
 use super::busy_tables::BusyTables;
-use super::definitions::Questions;
 use super::eligibility::EligibilityParts;
 use super::eligibility::handle::Eligibility;
 use super::file_sync::FileSync;
 use super::lock_wait::LockWait;
 use super::monitor::Monitor;
+use super::questions::Questions;
 use super::rejoin::RejoinParts;
 use super::rejoin::discarded::Discarded;
 use super::rejoin::held_tail::Slot;

@@ -6,11 +6,8 @@ use std::sync::Arc;
 use wal::Lsn;
 
 use super::ahead::Later;
-use super::lookup::Lookup;
-use crate::schema::{Doubt, ForeignKey, Table, TableName};
-
-/// Each with its child table, and the collation of each of its columns there.
-pub(super) type CascadingKeys = Arc<Vec<(TableName, ForeignKey, Vec<Option<String>>)>>;
+use super::lookup::{CascadingKeys, Lookup};
+use crate::schema::{Doubt, Table, TableName};
 
 impl Lookup {
     /// `None` if the keys of a table that `is_wanted` accepts are not known.

@@ -14,15 +14,19 @@ use wal::{Body, LogReader, Lsn};
 
 use super::ahead::Later;
 use super::check::{Checker, Comparison};
-use super::keys::CascadingKeys;
 use super::server::Server;
 use super::tracked::Tracked;
 use super::{Ask, Question, Scope, has_new_server};
-use crate::schema::{self, Context, Kind, RowDefinition, Table, TableName, is_system_database};
+use crate::schema::{
+    self, Context, ForeignKey, Kind, RowDefinition, Table, TableName, is_system_database,
+};
 
 /// For definitions that the source is about to record, as just after a cluster's start.
 const RECORD_WAIT: Duration = Duration::from_secs(10);
 const RECORD_POLL: Duration = Duration::from_millis(10);
+
+/// Each with its child table, and the collation of each of its columns there.
+pub(super) type CascadingKeys = Arc<Vec<(TableName, ForeignKey, Vec<Option<String>>)>>;
 
 pub(super) struct Lookup {
     pub server: Arc<Server>,

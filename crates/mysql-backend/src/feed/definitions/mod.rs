@@ -29,8 +29,7 @@ use wal::{Body, LogReader, Lsn};
 
 pub use self::check::{Checker, Comparison};
 pub(super) use self::history::{has_new_server, scan};
-use self::keys::CascadingKeys;
-use self::lookup::Lookup;
+use self::lookup::{CascadingKeys, Lookup};
 pub use self::question::{Answer, Question, Scope};
 pub use self::record::to_records;
 use self::server::Server;
