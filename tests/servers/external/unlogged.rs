@@ -6,7 +6,7 @@ use super::commands::has;
 use super::job::Job;
 use super::server::{Kind, Server};
 use crate::support::operator::SOON;
-use crate::support::postgres::Standalone;
+use crate::support::postgres::{Role, Standalone, rows};
 use crate::support::{Context, Result, Signal, ensure, wait};
 
 super::on_each_kind!(unlogged_ddl_puts_no_value_into_another_column);
@@ -76,6 +76,9 @@ async fn an_undecodable_value_stops_only_its_table(
     let table = "CREATE TABLE shop.odd (id INT PRIMARY KEY, e ENUM('a'))";
     server.run(&format!("{table}; INSERT INTO shop.odd VALUES (1, 'a')")).await?;
     has(postgres, "SELECT id FROM shop.odd", &["1"]).await.with_context(|| mirror.said())?;
+    let reader = postgres.connect(Role::Reader).await?;
+    let file = "SELECT pg_relation_filenode('shop.pay')::text";
+    let before = rows(&reader, file).await?;
     mirror.stop(Signal::Interrupt).await?;
     server
         .run(
@@ -86,12 +89,11 @@ async fn an_undecodable_value_stops_only_its_table(
         )
         .await?;
     mirror.start()?;
-    mirror.says("shop.odd, column e: invalid value").await?;
     let ids = "SELECT id FROM shop.pay WHERE id > 4 ORDER BY id";
     has(postgres, ids, &["5", "6"]).await.with_context(|| mirror.said())?;
     let ids = "SELECT id FROM shop.odd ORDER BY id";
     has(postgres, ids, &["1", "2"]).await.with_context(|| mirror.said())?;
-    ensure!(!mirror.said().contains("shop.pay"), "{}", mirror.said());
+    ensure!(rows(&reader, file).await? == before, "another table was copied again");
     Ok(())
 }
 

@@ -11,6 +11,7 @@
 mod arrays;
 pub mod binding;
 mod cascade;
+mod checks;
 mod copy;
 mod ddl;
 pub mod definitions;

@@ -14,13 +14,13 @@ use tokio::time::Instant;
 use wal::{LogReader, Lsn, Record};
 
 use super::binding::Hints;
+use super::checks::Checks;
 use super::effects::{Cascade, Orphans};
 use super::foreign_keys::Links;
 use super::pending::Pending;
 use super::plan::Plan;
 use super::source::{Source, ZoneCheck};
 use super::statements::{Prepared, Statements};
-use super::unlogged::Checks;
 use crate::Error;
 use crate::connect::Session;
 use crate::convert::Replacements;
