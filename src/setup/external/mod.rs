@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use anyhow::Context;
 use plimsoll_mysql_backend::feed::Question;
-use plimsoll_mysql_backend::feed::snapshot::export::logs_column_names;
 use plimsoll_node::config::{Config, Secret, ServerConfig};
 
 use super::host::files::{Layout, cannot};
@@ -38,8 +37,6 @@ pub(crate) struct Source {
     pub description: String,
     /// Missing settings that would keep a PostgreSQL replica from working.
     pub missing_settings: Vec<String>,
-    /// It has `binlog_row_metadata=FULL`.
-    pub logs_column_names: bool,
     /// Warnings and notes.
     pub findings: Vec<Finding>,
     certificates: ServerCertificates,
@@ -71,7 +68,6 @@ impl Source {
         }
         let missing_settings =
             missing_settings(session.flavor(), &Variables::global(&mut session).await?, true);
-        let logs_column_names = logs_column_names(&mut session).await?;
         let address = match config.socket() {
             Some(socket) => socket.display().to_string(),
             None => plimsoll_node::address::join(&config.host, config.port),
@@ -84,7 +80,6 @@ impl Source {
             address,
             description,
             missing_settings,
-            logs_column_names,
             findings,
             certificates,
         })

@@ -216,6 +216,20 @@ async fn old_temporal_values_are_right_or_an_error(flavor: Flavor) -> Result<()>
     play.end().await
 }
 
+/// A row. Those from 0 to 255 have each arrangement of zero groups, and each UUID version.
+fn uuid_and_addresses(n: u16) -> String {
+    let group = |at: u16| match at {
+        _ if n >> at & 1 == 0 => "0",
+        5 => "ffff",
+        _ => "a0",
+    };
+    let address = (0..8).map(group).collect::<Vec<_>>().join(":");
+    format!(
+        "({n}, '0f8fad5b-d9cb-{:x}69f-a165-708677289500', '{address}', '10.0.{n}.0', 'x')",
+        n % 16
+    )
+}
+
 async fn uuids_and_addresses_are_text(flavor: Flavor) -> Result<()> {
     let play = Playground::start_with_witness(flavor, &[]).await?;
     let (source, witness) = (play.source()?, witness(&play)?);
@@ -224,24 +238,7 @@ async fn uuids_and_addresses_are_text(flavor: Flavor) -> Result<()> {
         sql::run(server, &["SET sql_log_bin = 0", "CREATE DATABASE d", table]).await?;
     }
     let token = http::token(&source.agent.http).await?;
-    // Each arrangement of zero groups, and each UUID version.
-    let row = |n: u16| {
-        let group = |at: u16| {
-            if n >> at & 1 == 0 {
-                "0"
-            } else if at == 5 {
-                "ffff"
-            } else {
-                "a0"
-            }
-        };
-        let address = (0..8).map(group).collect::<Vec<_>>().join(":");
-        format!(
-            "({n}, '0f8fad5b-d9cb-{:x}69f-a165-708677289500', '{address}', '10.0.{n}.0', 'x')",
-            n % 16
-        )
-    };
-    let rows = (0..256).map(row).collect::<Vec<_>>().join(",");
+    let rows = (0..256).map(uuid_and_addresses).collect::<Vec<_>>().join(",");
     sql::run(&source, &[&format!("INSERT INTO d.t VALUES {rows}")]).await?;
     let shown: Vec<(u16, String, String, String)> =
         sql::rows(&source, "SELECT n, u, a, b FROM d.t ORDER BY n").await?;
@@ -250,7 +247,7 @@ async fn uuids_and_addresses_are_text(flavor: Flavor) -> Result<()> {
         .iter()
         .map(|(n, u, a, b)| json!({ "n": n, "u": u, "a": a, "b": b, "raw": raw }))
         .collect();
-    let flags = ["--convert-types", "--column-types"];
+    let flags = ["--column-types"];
     let types = json!({ "n": "int", "u": "uuid", "a": "inet6", "b": "inet4", "raw": "binary(16)" });
     for lines in [
         Feed::with_snapshot(&source, &source, &flags)?.snapshot().await?,
@@ -261,10 +258,13 @@ async fn uuids_and_addresses_are_text(flavor: Flavor) -> Result<()> {
         ensure!(found.len() == shown.len() && wrong.is_none(), "{wrong:?}");
         ensure!(lines[1]["types"] == types, "{}", lines[1]);
     }
-    let line = Feed::after(&source, &token, &[])?.next().await?.context("no line")?;
+    let line = Feed::after(&source, &token, &["--convert-types=false"])?
+        .next()
+        .await?
+        .context("no line")?;
     ensure!(
         line["after"]["u"]["base64"].is_string() && line["types"].is_null(),
-        "the default: {line}"
+        "not converted: {line}"
     );
 
     is_recorded(&source, "t").await?;

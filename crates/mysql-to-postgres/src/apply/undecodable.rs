@@ -72,8 +72,9 @@ impl Replica {
     fn read_again(&self, lsn: Lsn) -> Result<Changes, Error> {
         let gone = || feed::Error::NoBeginning { lsn };
         let position = self.position.ok_or_else(gone)?;
-        let mut reader = Committed::new(self.log.clone(), position.lsn, position.unfinished);
-        Ok(reader.next(lsn)?.and_then(|step| step.changes).ok_or_else(gone)?)
+        let mut reader = Committed::new(self.log.clone(), Some(position.lsn), position.unfinished);
+        let step = reader.next(Some(lsn))?.ok_or_else(gone)?;
+        Ok(reader.changes(&step)?.ok_or_else(gone)?)
     }
 
     /// `table` is `database.table`.

@@ -46,7 +46,10 @@ impl Acknowledger {
         match &self.running {
             Some((_, thread)) if thread.is_finished() => self.finish(),
             // It may have been woken already.
-            Some((wake, _)) => Ok(wake.try_send(()).unwrap_or_default()),
+            Some((wake, _)) => {
+                let _ = wake.try_send(());
+                Ok(())
+            }
             None => Ok(()),
         }
     }

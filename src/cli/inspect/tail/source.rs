@@ -36,9 +36,9 @@ struct AgentStatus {
     visible: Option<u64>,
 }
 
-/// The `--from` of a first run. With `needs_definitions`, there is none until the log has the table definitions. Rows from
-/// before them could not be named if DDL came in between, and would stop the feed for good.
-fn first_position(log: &Path, needs_definitions: bool) -> Result<Option<String>, wal::Error> {
+/// The `--from` of a first run. There is none until the log has the table definitions. The columns and foreign keys of
+/// earlier rows would be unknown if DDL came in between.
+fn first_position(log: &Path) -> Result<Option<String>, wal::Error> {
     let log = LogReader::open(log)?;
     let Some(end) = log.written().filter(|_| log.first_lsn() == Some(Lsn::FIRST)) else {
         return Ok(Some("earliest".to_owned()));
@@ -46,13 +46,9 @@ fn first_position(log: &Path, needs_definitions: bool) -> Result<Option<String>,
     let mut cursor = log.cursor(Lsn::FIRST)?;
     while let Some(frame) = cursor.next_frame(end.lsn)? {
         let records = frame.records_without_chunks()?;
-        let found = if needs_definitions {
-            let mut exports = records.iter().filter_map(|record| schema::from_record(&record.body));
-            exports.find(|it| it.tables.iter().all(|table| !table.changing)).map(|it| it.timestamp)
-        } else {
-            records.first().map(|record| record.timestamp)
-        };
-        if let Some(timestamp) = found {
+        let mut exports = records.iter().filter_map(|record| schema::from_record(&record.body));
+        if let Some(export) = exports.find(|it| it.tables.iter().all(|table| !table.changing)) {
+            let timestamp = export.timestamp;
             let (cluster, epoch) = (log.cluster(), frame.header().epoch);
             return Ok(Some(Token { cluster, epoch, timestamp }.to_string()));
         }
@@ -97,7 +93,6 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
     let configs = state.configure(&source, None)?;
     let flushed = args.flushed.clone();
     let past_gap = format!("delete {}, and pass --snapshot", state.path.display());
-    let needs_definitions = !source.logs_column_names;
     let (log, waits_until) = (state.log_dir(), Instant::now() + DEFINITIONS_WAIT);
     let mut feed = Some((Printer::new(script, args.snapshot)?, args));
     Embedded::start(state, configs, past_gap)?.watch(|cluster, status| {
@@ -106,7 +101,7 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
         };
         let mut is_ready = status.commit_lsn.is_some();
         if let Some((_, args)) = feed.as_mut().filter(|_| is_ready && starts_now) {
-            match first_position(&log, needs_definitions) {
+            match first_position(&log) {
                 Ok(Some(start)) => args.from_if_new = Some(start),
                 _ if Instant::now() < waits_until => is_ready = false,
                 found => note(format!(

@@ -7,7 +7,19 @@ use wal::Lsn;
 
 use super::ahead::Later;
 use super::lookup::{CascadingKeys, Lookup};
+use crate::feed::Tables;
 use crate::schema::{Doubt, Table, TableName};
+
+/// Whether cascades from `parent` can reach a selected table, through any number of levels.
+pub(super) fn reaches(keys: &CascadingKeys, parent: TableName, tables: &Tables) -> bool {
+    let (mut open, mut seen) = (vec![&parent], BTreeSet::new());
+    while let Some(parent) = open.pop() {
+        let children =
+            keys.iter().filter(|(_, key, _)| key.parent == *parent).map(|(child, ..)| child);
+        open.extend(children.filter(|child| seen.insert(*child)));
+    }
+    seen.iter().any(|child| tables.wants_name(&child.database, &child.name))
+}
 
 impl Lookup {
     /// `None` if the keys of a table that `is_wanted` accepts are not known.

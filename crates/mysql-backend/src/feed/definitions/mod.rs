@@ -250,7 +250,12 @@ impl DeclaredColumns for Definitions {
     }
 
     fn wants_rows(&self, database: &str, table: &str) -> bool {
-        self.tables.get().is_none_or(|tables| tables.wants_name(database, table))
+        self.tables.get().is_none_or(|tables| {
+            tables.wants_name(database, table)
+                || self
+                    .cascading_keys()
+                    .is_some_and(|keys| keys::reaches(&keys, self.fold(database, table), tables))
+        })
     }
 }
 

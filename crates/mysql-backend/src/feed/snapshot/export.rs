@@ -18,7 +18,7 @@ pub use crate::schema::{Export, ExportedTable};
 pub const REQUIRED: [(&str, &str); 2] = [("binlog_format", "ROW"), ("binlog_row_image", "FULL")];
 
 /// MySQL 5.7 and MariaDB 10.4 lack the variable.
-pub async fn logs_column_names(session: &mut Session) -> Result<bool, server::Error> {
+async fn logs_column_names(session: &mut Session) -> Result<bool, server::Error> {
     Ok(text(&session.row("SHOW GLOBAL VARIABLES LIKE 'binlog_row_metadata'").await?, 1) == "FULL")
 }
 
