@@ -159,13 +159,16 @@ impl Cascades {
     /// Follows a cascade through all levels.
     fn follow(&self, first: &Arc<Key>, is_update: bool) -> Reach {
         let selected = |table: &TableName| self.tables.wants_name(&table.database, &table.name);
-        let shows = |table: &TableName, columns: &[String]| {
+        let hides = |table: &TableName, columns: &[String]| {
             let hidden = self.excluded.of(&table.database, &table.name);
-            selected(table)
-                && !columns.iter().any(|name| hidden.iter().any(|it| it.matches_in_any_case(name)))
+            columns.iter().any(|name| hidden.iter().any(|it| it.matches_in_any_case(name)))
         };
-        let has_line =
-            shows(&first.table, &first.columns) && (!self.sql || selected(&first.parent));
+        let shows =
+            |table: &TableName, columns: &[String]| selected(table) && !hides(table, columns);
+        // A line has the parent's values, even if no child row does.
+        let has_line = shows(&first.table, &first.columns)
+            && !hides(&first.parent, &first.parent_columns)
+            && (!self.sql || selected(&first.parent));
         let (mut reach, mut seen) = (Reach { has_line, ..Reach::default() }, HashSet::new());
         let mut open = vec![(first, is_update, has_line)];
         while let Some((key, is_update, is_followed)) = open.pop() {
