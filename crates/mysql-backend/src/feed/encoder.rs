@@ -188,9 +188,15 @@ impl Encoder {
         while let Some(change) = changes.next() {
             match change {
                 Ok(Change::Row(row)) => self.row(row, current, out)?,
-                Ok(statement) => {
+                // A trigger's savepoint may stand between a table map and its rows.
+                Ok(change) if !is_ddl(&change) => {
+                    if self.report_statements {
+                        self.add(Item::Change(change), current, out)?;
+                    }
+                }
+                Ok(ddl) => {
                     drop(changes.take_tables());
-                    self.statement(statement, current, out)?;
+                    self.ddl(ddl, current, out)?;
                 }
                 Err(changes::Error::Unrepresentable { .. }) if self.definitions.take_missed() => {
                     return Err(NO_SERVER);
@@ -234,20 +240,13 @@ impl Encoder {
         cascades.into_iter().try_for_each(|cascade| self.add(Item::Cascade(cascade), current, out))
     }
 
-    fn statement(
+    fn ddl(
         &mut self,
         change: Change,
         current: &mut Current,
         out: &mut Out<'_>,
     ) -> Result<(), Error> {
         let Change::Statement { database, text, event } = &change else { return Ok(()) };
-        if is_dml(text, event) || line::is_rollback_marker(text) {
-            return if self.report_statements {
-                self.add(Item::Change(change), current, out)
-            } else {
-                Ok(())
-            };
-        }
         self.definitions.follow(&change);
         self.forget();
         if !self.tables.wants_change(&change) {
@@ -328,6 +327,11 @@ impl Encoder {
         }
         Ok(out.end_line()?)
     }
+}
+
+fn is_ddl(change: &Change) -> bool {
+    matches!(change, Change::Statement { text, event, .. }
+        if !is_dml(text, event) && !line::is_rollback_marker(text))
 }
 
 fn write_statement(
