@@ -3,8 +3,11 @@
 //! Commits wait while a record is shipped, so the definitions of many tables are split into parts. The last record
 //! completes them.
 
+use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
+use plimsoll_mysql::changes::credentials;
+use plimsoll_mysql::lexer::Lexer;
 use serde::{Deserialize, Serialize};
 use wal::{Body, LogReader, Lsn};
 
@@ -30,10 +33,19 @@ struct Tables {
     tables: Vec<ExportedTable>,
 }
 
+/// As in the CONNECTION of a FEDERATED table. No reader runs these statements.
+fn hide_passwords(definition: &mut Vec<u8>) {
+    let text = String::from_utf8_lossy(definition).into_owned();
+    if let Cow::Owned(hidden) = credentials::hide_with(&text, Lexer::logged(text.as_bytes())) {
+        *definition = hidden.into_bytes();
+    }
+}
+
 /// In the order in which they must be logged. The last one has all tables that were changing.
 pub fn to_records(mut export: Export) -> Vec<Body> {
     let (mut records, mut tables, mut bytes) = (Vec::new(), Vec::new(), 0);
     for mut table in std::mem::take(&mut export.tables) {
+        hide_passwords(&mut table.definition.0);
         if table.changing {
             export.tables.push(table);
             continue;
@@ -106,4 +118,20 @@ pub(super) fn read(log: &LogReader, last: Lsn, monitor: &Monitor) -> Result<Opti
     })?;
     export.tables.extend(tables);
     Ok(Some(export))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_definition_with_a_password_is_changed() {
+        let mut federated = b"CREATE TABLE t (a int) CONNECTION='mysql://u:secret@h/d/t'".to_vec();
+        hide_passwords(&mut federated);
+        assert_eq!(federated, b"CREATE TABLE t (a int) CONNECTION='<hidden>'");
+        let binary = b"CREATE TABLE t (a binary(1) DEFAULT '\xff')";
+        let mut kept = binary.to_vec();
+        hide_passwords(&mut kept);
+        assert_eq!(kept, binary);
+    }
 }
