@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use plimsoll_mysql::binlog::RowsEvent;
 use plimsoll_mysql::changes::line::field;
-use plimsoll_mysql::changes::{Row, RowChange, Value};
+use plimsoll_mysql::changes::{Detail, Row, RowChange, Value};
 use plimsoll_node::explain::Code;
 use serde::Serialize;
 
@@ -119,7 +119,12 @@ impl Cascades {
         {
             let reach = self.reach(&key, is_update);
             let Some(values) = values(&key, before, row.after.as_ref()) else {
-                let why = "the binlog lacks the parent's columns (set binlog_row_image=FULL)";
+                let why = match row.table.detail {
+                    Detail::Full => {
+                        "the binlog lacks the parent's columns (set binlog_row_image=FULL)"
+                    }
+                    _ => "the parent's column names are not known",
+                };
                 warnings.extend(self.report(why, reach.changed.iter()));
                 continue;
             };
@@ -260,6 +265,9 @@ fn values(key: &Key, before: &Row, after: Option<&Row>) -> Option<(Values, Optio
     let find = |row: &Row, name: &String| {
         row.values.iter().find(|(at, _)| same_name(&row.table.columns[*at].name, name)).cloned()
     };
+    if before.table.detail != Detail::Full {
+        return None;
+    }
     // A minimal after image lacks the columns that stay.
     if after.is_some_and(|after| key.parent_columns.iter().all(|name| find(after, name).is_none()))
     {

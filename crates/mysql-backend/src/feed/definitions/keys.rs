@@ -44,10 +44,10 @@ impl Lookup {
             };
             let Some(child) = child else { continue };
             let tracked = self.tracked();
-            let may_lack_tables = !tracked.is_recorded;
             for key in child.foreign_keys.iter().filter(|key| key.cascades()) {
                 let acts = |parent: &Table| parent.doubts(Doubt::Keys) || parent.can_be_parent();
-                if tracked.get(&key.parent).map_or(may_lack_tables, acts) {
+                // The account may not see the parent. One that does not exist has no rows.
+                if tracked.get(&key.parent).is_none_or(acts) {
                     let collation =
                         |column: &String| child.columns[child.position(column)?].collation.clone();
                     let collations = key.columns.iter().map(collation).collect();

@@ -238,7 +238,8 @@ impl DeclaredColumns for Definitions {
     }
 
     fn define(&self, logged: &Table) -> Result<Option<Arc<Defined>>, String> {
-        self.with(|lookup| lookup.define(logged)).unwrap_or(Ok(None))
+        let is_selected = self.tables.get().is_none_or(|tables| tables.wants(logged));
+        self.with(|lookup| lookup.define(logged, is_selected)).unwrap_or(Ok(None))
     }
 
     fn fraction(&self, database: &str, table: &str, column: &str) -> u8 {

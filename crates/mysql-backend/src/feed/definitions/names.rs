@@ -61,8 +61,13 @@ fn needs_type(column: &changes::Column) -> bool {
 }
 
 impl Lookup {
-    /// As [`changes::DeclaredColumns::define`].
-    pub fn define(&mut self, logged: &changes::Table) -> Result<Option<Arc<Defined>>, String> {
+    /// As [`changes::DeclaredColumns::define`]. A table that is not selected is read only for its cascades, and
+    /// can do without names.
+    pub fn define(
+        &mut self,
+        logged: &changes::Table,
+        is_selected: bool,
+    ) -> Result<Option<Arc<Defined>>, String> {
         if logged.detail == Detail::Full {
             self.check_types(logged);
             return Ok(None);
@@ -85,7 +90,7 @@ impl Lookup {
                 self.named.insert(name, (logged.id(), definition));
                 Ok(Some(defined))
             }
-            Err(_) if may_stay_unnamed => Ok(None),
+            Err(_) if may_stay_unnamed || !is_selected && !self.missed => Ok(None),
             Err(why) => Err(format!(
                 "a row of {} without column names ({why}; delete the consumer or the state directory, and start \
                  again with --snapshot)",
