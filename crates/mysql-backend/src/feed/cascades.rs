@@ -12,9 +12,12 @@ use plimsoll_mysql::changes::{Detail, Row, RowChange, Value};
 use plimsoll_node::explain::Code;
 use serde::Serialize;
 
+use super::definitions::CascadingKey;
 use super::shape::{Fields, TableShape};
 use super::{Definitions, ExcludedColumns, Tables, Warning};
 use crate::schema::{Action, ForeignKey, TableName};
+
+const VERSIONED: &str = "a system-versioned table takes part in them";
 
 /// A foreign key with CASCADE or SET NULL, as in a line's `foreign_keys`.
 #[derive(Debug, Serialize)]
@@ -27,6 +30,10 @@ struct Key {
     on_update: Action,
     #[serde(skip_serializing_if = "Fields::is_empty")]
     collations: Fields<String>,
+    #[serde(skip)]
+    has_versioned_parent: bool,
+    #[serde(skip)]
+    has_versioned_child: bool,
 }
 
 /// All that follows through one key when a parent is deleted, or else updated.
@@ -42,6 +49,8 @@ pub(super) struct Reach {
     pub needed: BTreeSet<TableName>,
     /// The selected tables that may change.
     pub changed: BTreeSet<TableName>,
+    /// It goes through a system-versioned table, whose history no line describes.
+    has_history: bool,
 }
 
 /// One `cascade` line.
@@ -114,9 +123,15 @@ impl Cascades {
         }
         let keys = keys.get(&definitions.fold(&row.table.database, &row.table.name)).cloned();
         let (mut lines, is_update) = (Vec::new(), row.after.is_some());
-        for key in
-            keys.into_iter().flatten().filter(|key| key.action(is_update) != Action::Restrict)
-        {
+        for key in keys.into_iter().flatten() {
+            // There a DELETE is logged as an update of the period's end, and a logged delete removes history.
+            if key.has_versioned_parent && key.on_delete != Action::Restrict {
+                let reach = self.reach(&key, false);
+                warnings.extend(self.report(VERSIONED, reach.changed.iter()));
+            }
+            if key.action(is_update) == Action::Restrict || key.has_versioned_parent && !is_update {
+                continue;
+            }
             let reach = self.reach(&key, is_update);
             let Some(values) = values(&key, before, row.after.as_ref()) else {
                 let why = match row.table.detail {
@@ -134,6 +149,8 @@ impl Cascades {
             }
             let why = "they go through a table or column that it leaves out (select that too)";
             warnings.extend(self.report(why, reach.missed.iter()));
+            warnings
+                .extend(self.report(VERSIONED, reach.changed.iter().filter(|_| reach.has_history)));
             if !reach.has_line || self.sql {
                 continue;
             }
@@ -142,13 +159,7 @@ impl Cascades {
             {
                 used.push(Arc::clone(&reach));
             }
-            let (action, after) = match key.action(is_update) {
-                Action::SetNull => {
-                    ("set_null", Some(old.iter().map(|(at, _)| (*at, Value::Null)).collect()))
-                }
-                _ => (if is_update { "update" } else { "delete" }, new),
-            };
-            lines.push(Cascade { key, reach, before: old, after, action });
+            lines.push(Cascade::new(key, reach, old, new));
         }
         lines
     }
@@ -184,6 +195,7 @@ impl Cascades {
                 reach.changed.insert(key.table.clone());
                 reach.missed.extend((!is_followed).then(|| key.table.clone()));
             }
+            reach.has_history |= key.has_versioned_child;
             let updates = is_update || key.action(is_update) == Action::SetNull;
             if is_update && key.on_update == Action::Cascade {
                 reach.needed.insert(key.table.clone());
@@ -229,11 +241,10 @@ impl Cascades {
     }
 }
 
-fn by_parent(
-    all: &[(TableName, ForeignKey, Vec<Option<String>>)],
-) -> HashMap<TableName, Vec<Arc<Key>>> {
+fn by_parent(all: &[CascadingKey]) -> HashMap<TableName, Vec<Arc<Key>>> {
     let mut keys: HashMap<_, Vec<_>> = HashMap::new();
-    for (table, key, collations) in all {
+    for one in all {
+        let CascadingKey { child: table, key, collations, .. } = one;
         let ForeignKey { columns, parent, parent_columns, on_delete, on_update, .. } = key.clone();
         let known = columns
             .iter()
@@ -248,6 +259,8 @@ fn by_parent(
             on_delete,
             on_update,
             collations,
+            has_versioned_parent: one.has_versioned_parent,
+            has_versioned_child: one.has_versioned_child,
         };
         keys.entry(parent).or_default().push(Arc::new(key));
     }
@@ -283,6 +296,18 @@ fn values(key: &Key, before: &Row, after: Option<&Row>) -> Option<(Values, Optio
 }
 
 impl Cascade {
+    /// From the parent's values. It has no `new` ones if it is deleted.
+    fn new(key: Arc<Key>, reach: Arc<Reach>, old: Values, new: Option<Values>) -> Cascade {
+        let is_update = new.is_some();
+        let (action, after) = match key.action(is_update) {
+            Action::SetNull => {
+                ("set_null", Some(old.iter().map(|(at, _)| (*at, Value::Null)).collect()))
+            }
+            _ => (if is_update { "update" } else { "delete" }, new),
+        };
+        Cascade { key, reach, before: old, after, action }
+    }
+
     /// Gives the values the form that they have in the parent's rows.
     pub fn convert(&mut self, parent: &TableShape) {
         let values = self.before.iter_mut().chain(self.after.iter_mut().flatten());

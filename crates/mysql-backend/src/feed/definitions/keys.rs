@@ -6,7 +6,7 @@ use std::sync::Arc;
 use wal::Lsn;
 
 use super::ahead::Later;
-use super::lookup::{CascadingKeys, Lookup};
+use super::lookup::{CascadingKey, CascadingKeys, Lookup};
 use crate::feed::Tables;
 use crate::schema::{Doubt, Table, TableName};
 
@@ -14,8 +14,7 @@ use crate::schema::{Doubt, Table, TableName};
 pub(super) fn reaches(keys: &CascadingKeys, parent: TableName, tables: &Tables) -> bool {
     let (mut open, mut seen) = (vec![&parent], BTreeSet::new());
     while let Some(parent) = open.pop() {
-        let children =
-            keys.iter().filter(|(_, key, _)| key.parent == *parent).map(|(child, ..)| child);
+        let children = keys.iter().filter(|it| it.key.parent == *parent).map(|it| &it.child);
         open.extend(children.filter(|child| seen.insert(*child)));
     }
     seen.iter().any(|child| tables.wants_name(&child.database, &child.name))
@@ -47,11 +46,17 @@ impl Lookup {
             for key in child.foreign_keys.iter().filter(|key| key.cascades()) {
                 let acts = |parent: &Table| parent.doubts(Doubt::Keys) || parent.can_be_parent();
                 // The account may not see the parent. One that does not exist has no rows.
-                if tracked.get(&key.parent).is_none_or(acts) {
+                let parent = tracked.get(&key.parent);
+                if parent.is_none_or(acts) {
                     let collation =
                         |column: &String| child.columns[child.position(column)?].collation.clone();
-                    let collations = key.columns.iter().map(collation).collect();
-                    all.push((name.clone(), key.clone(), collations));
+                    all.push(CascadingKey {
+                        child: name.clone(),
+                        key: key.clone(),
+                        collations: key.columns.iter().map(collation).collect(),
+                        has_versioned_parent: parent.is_some_and(|parent| parent.versioned),
+                        has_versioned_child: child.versioned,
+                    });
                 }
             }
         }

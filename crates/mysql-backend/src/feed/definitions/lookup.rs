@@ -25,8 +25,17 @@ use crate::schema::{
 const RECORD_WAIT: Duration = Duration::from_secs(10);
 const RECORD_POLL: Duration = Duration::from_millis(10);
 
-/// Each with its child table, and the collation of each of its columns there.
-pub(super) type CascadingKeys = Arc<Vec<(TableName, ForeignKey, Vec<Option<String>>)>>;
+pub(super) type CascadingKeys = Arc<Vec<CascadingKey>>;
+
+/// A foreign key with CASCADE or SET NULL.
+pub(in crate::feed) struct CascadingKey {
+    pub child: TableName,
+    pub key: ForeignKey,
+    /// Of each of its columns in the child, if that is text and known.
+    pub collations: Vec<Option<String>>,
+    pub has_versioned_parent: bool,
+    pub has_versioned_child: bool,
+}
 
 pub(super) struct Lookup {
     pub server: Arc<Server>,

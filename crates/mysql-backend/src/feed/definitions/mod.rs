@@ -29,6 +29,7 @@ use wal::{Body, LogReader, Lsn};
 
 pub use self::check::{Checker, Comparison};
 pub(super) use self::history::{has_new_server, scan};
+pub(super) use self::lookup::CascadingKey;
 use self::lookup::{CascadingKeys, Lookup};
 pub use self::question::{Answer, Question, Scope};
 pub use self::record::to_records;
@@ -176,8 +177,7 @@ impl Definitions {
         folded.unwrap_or_else(|| Context::default().table_name(database, table))
     }
 
-    /// Each foreign key with CASCADE or SET NULL that has an effect at the position, with its child table and the
-    /// collation of each child column, if that is text and known. `None` if a selected table's keys are not known.
+    /// Those that have an effect at the position. `None` if a selected table's keys are not known.
     pub(super) fn cascading_keys(&self) -> Option<CascadingKeys> {
         let is_wanted = |name: &schema::TableName| {
             self.tables.get().is_none_or(|tables| tables.wants_name(&name.database, &name.name))
