@@ -62,7 +62,7 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         return Err(Usage("TARGET: the URL must start with postgres://".to_owned()).into());
     }
     let to = PostgresUrl::parse(&args.target).map_err(|why| Usage(format!("TARGET: {why}")))?;
-    url.bound(&mut args.tables.include).map_err(Usage)?;
+    let is_narrowed = url.bound(&mut args.tables.include).map_err(Usage)?;
     let entries = [args.tables.include.clone(), args.tables.exclude.clone()].concat();
     if args.tables.include.is_empty() {
         args.tables.include.extend(url.tables());
@@ -89,7 +89,8 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     );
     let path =
         args.embedded.state_dir.map_or_else(|| StateDir::default_path("mirror", &job), Ok)?;
-    let state = StateDir::open(&path)?;
+    let mut state = StateDir::open(&path)?;
+    state.has_narrowed_filter = is_narrowed;
     if state.is_new() && target.owner.is_some() {
         return Err(server_refused(clean(&format!(
             "database {} is already the target of another mirror or cluster: pass its --state-dir, or a \

@@ -40,6 +40,8 @@ pub(crate) struct StateDir {
     pub path: PathBuf,
     /// The reader needs statements whole.
     pub keeps_passwords: bool,
+    /// The URL's database has narrowed a table filter.
+    pub has_narrowed_filter: bool,
     layout: Layout,
     first: SocketAddr,
     secret: String,
@@ -86,7 +88,7 @@ impl StateDir {
         };
         layout.keep_secret(TOKEN, random_secret)?;
         let secret = layout.keep_secret(SECRET, random_secret)?;
-        Ok(StateDir { path, keeps_passwords: false, layout, first, secret, _lock: lock })
+        Ok(StateDir { path, keeps_passwords: false, has_narrowed_filter: false, layout, first, secret, _lock: lock })
     }
 
     /// Whether no cluster has run here.
@@ -170,8 +172,18 @@ impl StateDir {
             host_refused(format!("{} {why}; pass another --state-dir", self.path.display()))
         };
         if !self.is_new() {
-            if let Some(stored) = self.layout.secret(DATABASE)?.filter(|stored| *stored != url_path)
-            {
+            let stored = self.layout.secret(DATABASE)?;
+            // Once capture has left out the other databases, there is no way back to them.
+            if stored.is_none() && self.has_narrowed_filter {
+                let text = format!(
+                    "a table filter has a * for its database, and earlier runs in {0} applied it to every database. To \
+                     go on like that, leave the database out of the URL, and pass --state-dir {0}. Otherwise write the \
+                     database's name into the filter",
+                    self.path.display()
+                );
+                return Err(host_refused(text).into());
+            }
+            if let Some(stored) = stored.filter(|stored| *stored != url_path) {
                 let why = match stored.strip_prefix('/').unwrap_or_default() {
                     "" => "belongs to a URL without a database".to_owned(),
                     name => format!("has only the changes of database {name}"),

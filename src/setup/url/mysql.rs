@@ -77,10 +77,10 @@ impl ExternalUrl {
     }
 
     /// Narrows lists of `DATABASE.TABLE` to the URL's database. An entry that names it stays as it is, so that it still
-    /// equals the stored filter of an earlier run.
-    pub fn bound<'a>(&self, lists: impl IntoIterator<Item = &'a mut String>) -> Result<(), String> {
+    /// equals the stored filter of an earlier run. Returns whether an entry has changed.
+    pub fn bound<'a>(&self, lists: impl IntoIterator<Item = &'a mut String>) -> Result<bool, String> {
         // It has no `*`, `.` or `,`, so it stands for itself in an entry.
-        let Some(database) = &self.database else { return Ok(()) };
+        let Some(database) = &self.database else { return Ok(false) };
         let narrowed = |entry: &str| match entry.split_once('.') {
             Some((pattern, table)) if matches(pattern, database) => {
                 Ok(format!("{database}.{table}"))
@@ -90,11 +90,12 @@ impl ExternalUrl {
                  the database out of the URL. To resume an earlier run with that URL, pass its --state-dir"
             )),
         };
+        let mut has_changed = false;
         for list in lists {
             let entries: Result<Vec<String>, String> = list.split(',').map(narrowed).collect();
-            *list = entries?.join(",");
+            has_changed |= std::mem::replace(list, entries?.join(",")) != *list;
         }
-        Ok(())
+        Ok(has_changed)
     }
 }
 
@@ -223,7 +224,7 @@ mod tests {
     fn the_database_bounds_the_filters() {
         let bound = |url: &str, list: &str| {
             let mut list = list.to_owned();
-            ExternalUrl::parse(url).unwrap().bound([&mut list]).ok().map(|()| list)
+            ExternalUrl::parse(url).unwrap().bound([&mut list]).ok().map(|_| list)
         };
         for (list, expected) in [
             ("*.orders,sh*.a.b,shop.*", Some("shop.orders,shop.a.b,shop.*")),

@@ -117,7 +117,7 @@ async fn check(play: &Playground, logs_them: bool) -> Result<()> {
     sql::run(&source, &["INSERT INTO d.item VALUES (987654, NULL)"]).await?;
     script.skip_to("987654").await?;
     let said = script.stop().await?;
-    ensure!(said.contains("d.item") != logs_them && !said.contains("d.note"), "{said}");
+    ensure!(said.contains("in d.item, d.note,") != logs_them, "{said}");
     if logs_them { Ok(()) } else { a_dropped_foreign_key_has_its_line(&source).await }
 }
 

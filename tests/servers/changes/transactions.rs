@@ -35,6 +35,7 @@ const ROLLBACKS: &[&str] = &[
     "XA START 'x'; !; +; SAVEPOINT a; *; ROLLBACK TO a; XA END 'x'; XA PREPARE 'x'; XA COMMIT 'x'",
     "XA START 'x'; !; +; SAVEPOINT a; +; ROLLBACK TO a; XA END 'x'; XA COMMIT 'x' ONE PHASE",
     "XA START 'x'; !; +; XA END 'x'; XA ROLLBACK 'x'; +",
+    "XA START 'x'; +; XA END 'x'; XA PREPARE 'x'; XA ROLLBACK 'x'; +",
 ];
 
 /// Non-transactional changes inside the range that is rolled back, also through a trigger.
@@ -58,7 +59,11 @@ const MYSQL_ROLLBACKS: &[&str] = &[
 async fn rollbacks_are_left_out_and_statements_reported(flavor: Flavor) -> Result<()> {
     let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
     let source = play.source()?;
-    rolled_back_rows_are_left_out(&source, flavor).await?;
+    let fed = rolled_back_rows_are_left_out(&source, flavor).await?;
+    let dumped = super::dumped(&play).await?;
+    let dumped: Vec<Value> = dumped.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
+    let is_row = |line: &&Value| line["table"]["database"] == "r";
+    ensure!(fed.iter().filter(is_row).eq(dumped.iter().filter(is_row)), "log dump has other rows than the feed");
     if flavor == Flavor::Mariadb {
         an_ambiguous_rollback_ends_the_feed(&source).await?;
     }
@@ -85,7 +90,8 @@ async fn run(source: &Server, script: &str) -> Result<()> {
     sql::run(source, &statements).await
 }
 
-async fn rolled_back_rows_are_left_out(source: &Server, flavor: Flavor) -> Result<()> {
+/// Returns the feed's lines.
+async fn rolled_back_rows_are_left_out(source: &Server, flavor: Flavor) -> Result<Vec<Value>> {
     let mut feed = Feed::open(source, &[]).await?;
     sql::run(source, &["CREATE DATABASE r"]).await?;
     let tables = "CREATE TABLE t (id INT PRIMARY KEY AUTO_INCREMENT, v LONGTEXT); \
@@ -100,10 +106,11 @@ async fn rolled_back_rows_are_left_out(source: &Server, flavor: Flavor) -> Resul
     if flavor == Flavor::Mysql || sql::version(source).await? < (11, 0) {
         scripts.push("BEGIN; !; +; SAVEPOINT e; +; SAVEPOINT é; +; ROLLBACK TO E; COMMIT".into());
     }
-    let mut model = Model::default();
+    let (mut model, mut fed) = (Model::default(), Vec::new());
     for script in scripts {
         run(source, &script).await?;
         let lines = feed.read().await?;
+        fed.extend_from_slice(&lines);
         let mut index = 0;
         for line in lines {
             let statement = line["statement"].as_str().unwrap_or("CREATE");
@@ -121,7 +128,7 @@ async fn rolled_back_rows_are_left_out(source: &Server, flavor: Flavor) -> Resul
     let kept = if flavor == Flavor::Mariadb { "ROLLBACK TO" } else { "SAVEPOINT" };
     let logged = texts.filter(|text| text.starts_with(kept.as_bytes())).count();
     ensure!(logged >= 10, "the binlog has {logged} {kept}");
-    Ok(())
+    Ok(fed)
 }
 
 async fn binlog_events(source: &Server, flavor: Flavor) -> Result<String> {

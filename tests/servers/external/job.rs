@@ -70,7 +70,8 @@ impl Job {
         command.args(&self.arguments).env_clear().env("HOME", self.home.path());
         command.envs([("PLIMSOLL_PASSWORD", PASSWORD), ("PGPASSWORD", Standalone::PASSWORD)]);
         command.envs(std::env::var_os("PLIMSOLL_LOG").map(|filter| ("PLIMSOLL_LOG", filter)));
-        command.stdin(Stdio::null()).stdout(File::create(self.file("out", self.runs))?);
+        let out = File::options().create(true).append(true).open(self.file("out", self.runs))?;
+        command.stdin(Stdio::null()).stdout(out);
         command.stderr(File::create(self.file("err", self.runs))?);
         end_with_this_thread(&mut command);
         self.process = Some(command.spawn()?);
@@ -150,6 +151,11 @@ impl Job {
             Ok(())
         })
         .await
+    }
+
+    /// The file to which the next run appends.
+    pub fn next_output(&self) -> PathBuf {
+        self.file("out", self.runs + 1)
     }
 
     /// The default state directory.

@@ -8,6 +8,7 @@ mod failovers;
 mod generated;
 mod job;
 mod least;
+mod output;
 mod pooler;
 mod released;
 mod scope;

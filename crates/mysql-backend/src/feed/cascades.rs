@@ -288,11 +288,12 @@ fn values(key: &Key, before: &Row, after: Option<&Row>) -> Option<(Values, Optio
     }
     let old: Values =
         key.parent_columns.iter().map(|name| find(before, name)).collect::<Option<_>>()?;
-    let new = after.map(|after| {
+    let new: Option<Values> = after.map(|after| {
         let names = key.parent_columns.iter().zip(&old);
         names.map(|(name, old)| find(after, name).unwrap_or_else(|| old.clone())).collect()
     });
-    Some((old, new))
+    let is_unknown = |(_, value): &(usize, Value)| *value == Value::UnknownLabel;
+    (!old.iter().chain(new.iter().flatten()).any(is_unknown)).then_some((old, new))
 }
 
 impl Cascade {

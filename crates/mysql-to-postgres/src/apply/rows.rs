@@ -200,8 +200,10 @@ impl Replica {
                 self.selection.replaces.then_some(replacements),
             );
             bytes += self.scratch.len();
+            // A large row is not worth a copy, and its buffer is not worth keeping.
+            let is_large = self.scratch.len() >= FLUSH_BYTES;
             converted
-                .map(|()| self.scratch.clone())
+                .map(|()| if is_large { std::mem::take(&mut self.scratch) } else { self.scratch.clone() })
                 .map_err(|why| Lost { why, cause: Cause::Value })
         };
         let old = before.map(|before| cells(before, &statements.identity, false)).transpose()?;

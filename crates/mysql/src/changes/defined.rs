@@ -71,8 +71,12 @@ impl Defined {
             column.unsigned = defined.unsigned;
             column.charset = column.charset.or_else(|| defined.known_charset());
         }
-        for (number, column) in (1..).zip(internal) {
-            column.name = format!("{}{number}", if mariadb { "DB_ROW_HASH_" } else { "!hidden!" });
+        let prefix = if mariadb { "DB_ROW_HASH_" } else { "!hidden!" };
+        // As the server does, it skips a name that a user's column has.
+        let is_free = |name: &String| !own.iter().any(|it| it.name.eq_ignore_ascii_case(name));
+        let names = (1..).map(|number| format!("{prefix}{number}")).filter(is_free);
+        for (column, name) in internal.iter_mut().zip(names) {
+            column.name = name;
             column.unsigned |= mariadb;
         }
         table.key.clone_from(&self.key);

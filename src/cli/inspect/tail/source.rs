@@ -69,7 +69,7 @@ fn with_state_dir(mut error: anyhow::Error, path: &Path) -> anyhow::Error {
 
 pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::Result<ExitCode> {
     let url = ExternalUrl::parse(url).map_err(|why| Usage(format!("--source: {why}")))?;
-    url.bound(args.content.tables.iter_mut().chain(&mut args.snapshot_tables)).map_err(Usage)?;
+    let is_narrowed = url.bound(args.content.tables.iter_mut().chain(&mut args.snapshot_tables)).map_err(Usage)?;
     args.content.tables = args.content.tables.or(url.tables());
     if script.is_none() && args.consumer.is_none() {
         args.consumer = Some(ConsumerName::new("tail")?);
@@ -88,7 +88,7 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
     let path =
         args.embedded.state_dir.clone().map_or_else(|| StateDir::default_path("tail", &job), Ok)?;
     let mut state = StateDir::open(&path)?;
-    state.keeps_passwords = script.is_some();
+    (state.keeps_passwords, state.has_narrowed_filter) = (script.is_some(), is_narrowed);
     let verb = if state.is_new() { "following" } else { "resuming" };
     let configs = state.configure(&source, None)?;
     let flushed = args.flushed.clone();

@@ -21,6 +21,8 @@ const BATCH_COUNT: usize = 1024;
 /// A batch of this size suggests a backlog, during which this task never has to wait. The senders and the ACKs
 /// share its thread.
 const YIELD_BYTES: usize = 64 << 10;
+/// Nothing is read beside a larger batch. The next event may be as large, and each is in memory twice.
+const READ_AHEAD_MAX: usize = 16 << 20;
 
 impl<S: Source> EpochContext<'_, S> {
     /// Stamps and ships `first` and whatever else has arrived, as one batch. `false` if none of it needs a record.
@@ -115,20 +117,19 @@ impl<S: Source> EpochContext<'_, S> {
         timestamps: Vec<Timestamp>,
     ) -> Result<Vec<Stamped>, Error> {
         let mut stamper = self.stamper.take().ok_or_else(Error::task_failed)?;
-        let bulk = bodies.iter().map(stamp::size).sum::<usize>() > BATCH_BYTES;
-        let codec = if bulk { self.bulk_codec() } else { Codec::Lz4 };
+        let bytes: usize = bodies.iter().map(stamp::size).sum();
+        let codec = if bytes > BATCH_BYTES { self.bulk_codec() } else { Codec::Lz4 };
         let stamping = move || {
             stamper.set_codec(codec);
             let stamped = stamper.stamp(bodies, timestamps);
             (stamper, stamped)
         };
-        let (stamper, stamped) = match bulk {
-            true => {
-                let stamping = self.intake.beside(spawn_blocking(stamping));
-                stamping.await.map_err(|_| Error::task_failed())?
-            }
-            false => stamping(),
-        };
+        let (stamper, stamped) = match bytes {
+            ..=BATCH_BYTES => Ok(stamping()),
+            ..=READ_AHEAD_MAX => self.intake.beside(spawn_blocking(stamping)).await,
+            _ => spawn_blocking(stamping).await,
+        }
+        .map_err(|_| Error::task_failed())?;
         self.stamper = Some(stamper);
         stamped
     }
