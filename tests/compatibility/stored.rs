@@ -40,6 +40,18 @@ fn log(fixture: &Fixture, arguments: &[&str]) -> Result<Value> {
     Ok(lines.collect::<Result<_, _>>()?)
 }
 
+/// As [`includes`]. The releases printed the fixtures' XA row at its prepare, and it now comes at its commit.
+fn has_lines(now: &Value, released: &Value) -> Result<()> {
+    let split = |lines: &Value| {
+        let lines = lines.as_array().into_iter().flatten().cloned();
+        let (xa, others): (Vec<_>, Vec<_>) = lines.partition(|line| line["after"]["kind"] == "xa");
+        let xa = xa.iter().map(|line| json!([line["op"], line["table"], line["after"]]));
+        json!({ "xa": xa.collect::<Vec<_>>(), "others": others })
+    };
+    ensure!(released.is_array(), "the fixture has no lines");
+    includes(&split(now), &split(released))
+}
+
 fn read_json(file: &Path) -> Result<Value> {
     Ok(serde_json::from_slice(&std::fs::read(file)?)?)
 }
@@ -50,7 +62,7 @@ fn logs_have_the_same_segments_records_and_rows() -> Result<()> {
         for agent in AGENTS {
             for command in ["verify", "stat", "ls", "dump"] {
                 let now = log(fixture, &[command, &format!("{agent}/log")])?;
-                includes(&now, &fixture.expected["logs"][agent][command])
+                has_lines(&now, &fixture.expected["logs"][agent][command])
                     .with_context(|| format!("log {command} of {agent}"))?;
             }
         }
@@ -63,7 +75,7 @@ fn the_archive_gives_the_same_records_and_rows() -> Result<()> {
     on_each_fixture(|fixture| {
         let url = format!("file://{}", fixture.path("archive").display());
         log(fixture, &["fetch", "--archive", &url, "fetched"])?;
-        includes(&log(fixture, &["dump", "fetched"])?, &fixture.expected["archive"])
+        has_lines(&log(fixture, &["dump", "fetched"])?, &fixture.expected["archive"])
     })
 }
 

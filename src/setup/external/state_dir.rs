@@ -88,7 +88,15 @@ impl StateDir {
         };
         layout.keep_secret(TOKEN, random_secret)?;
         let secret = layout.keep_secret(SECRET, random_secret)?;
-        Ok(StateDir { path, keeps_passwords: false, has_narrowed_filter: false, layout, first, secret, _lock: lock })
+        Ok(StateDir {
+            path,
+            keeps_passwords: false,
+            has_narrowed_filter: false,
+            layout,
+            first,
+            secret,
+            _lock: lock,
+        })
     }
 
     /// Whether no cluster has run here.

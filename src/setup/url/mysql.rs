@@ -78,7 +78,10 @@ impl ExternalUrl {
 
     /// Narrows lists of `DATABASE.TABLE` to the URL's database. An entry that names it stays as it is, so that it still
     /// equals the stored filter of an earlier run. Returns whether an entry has changed.
-    pub fn bound<'a>(&self, lists: impl IntoIterator<Item = &'a mut String>) -> Result<bool, String> {
+    pub fn bound<'a>(
+        &self,
+        lists: impl IntoIterator<Item = &'a mut String>,
+    ) -> Result<bool, String> {
         // It has no `*`, `.` or `,`, so it stands for itself in an entry.
         let Some(database) = &self.database else { return Ok(false) };
         let narrowed = |entry: &str| match entry.split_once('.') {

@@ -174,7 +174,11 @@ async fn conversion_of_rows_is_an_option(source: &Server) -> Result<()> {
     });
     let text = json!({"id": 1, "j": "表\u{301c}", "e": "b", "k": "x", "s": "a,b", "unassigned": unassigned});
     let log = source.agent.log.to_string_lossy();
-    for (flags, expected) in [(&["--convert-charsets=false"][..], raw), (&[], text.clone()), (&["--convert-charsets"], text)] {
+    for (flags, expected) in [
+        (&["--convert-charsets=false"][..], raw),
+        (&[], text.clone()),
+        (&["--convert-charsets"], text),
+    ] {
         let mut feed = Feed::open(source, flags).await?;
         let insert = "INSERT INTO d.t VALUES (1, x'955c8160', 'b', 'x', 'a,b', x'98')";
         sql::run(source, &[insert, "DELETE FROM d.t"]).await?;

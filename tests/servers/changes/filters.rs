@@ -162,13 +162,18 @@ async fn ddl_warns_of_what_the_lines_lack(source: &Server) -> Result<()> {
         ("CREATE TABLE t2 LIKE t", "t2", "w.t2.card,w.t2.ssn"),
         ("ALTER TABLE t CHANGE ssn number INT", "t", "w.t.number"),
         ("RENAME TABLE t2 TO t3", "t3", "w.t3.card,w.t3.ssn"),
-        ("CREATE TABLE _t3_new (id INT, card INT, ssn INT)", "_t3_new", "w._t3_new.card,w._t3_new.ssn"),
+        (
+            "CREATE TABLE _t3_new (id INT, card INT, ssn INT)",
+            "_t3_new",
+            "w._t3_new.card,w._t3_new.ssn",
+        ),
         ("CREATE TABLE copy SELECT * FROM t3", "copy", "w.copy.card,w.copy.ssn"),
     ] {
         let token = http::token(&source.agent.http).await?;
         sql::run(source, &["USE w", statement, &format!("INSERT INTO {table} VALUES (1, 2, 3)")])
             .await?;
-        let said = Feed::after(source, &token, &["--tables=w.*", &excluded, flags[2]])?.error().await?;
+        let said =
+            Feed::after(source, &token, &["--tables=w.*", &excluded, flags[2]])?.error().await?;
         ensure!(said.contains("PLM556") && said.contains(&format!("as {exposed}.")), "{said}");
         excluded += &format!(",{exposed}");
         let mut feed = Feed::after(source, &token, &["--tables=w.*", &excluded, flags[2]])?;

@@ -107,7 +107,14 @@ async fn values_are_those_of_the_server(flavor: Flavor) -> Result<()> {
 pub async fn dumped(play: &Playground) -> Result<String> {
     let log = play.dir().join("s1-agent").join("log");
     let done = Command::new(PLIMSOLL)
-        .args(["log", "dump", "--json", "--report-statements", "--convert-charsets=false", "--convert-types=false"])
+        .args([
+            "log",
+            "dump",
+            "--json",
+            "--report-statements",
+            "--convert-charsets=false",
+            "--convert-types=false",
+        ])
         .arg(log)
         .output()
         .await?;

@@ -63,7 +63,10 @@ async fn rollbacks_are_left_out_and_statements_reported(flavor: Flavor) -> Resul
     let dumped = super::dumped(&play).await?;
     let dumped: Vec<Value> = dumped.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
     let is_row = |line: &&Value| line["table"]["database"] == "r";
-    ensure!(fed.iter().filter(is_row).eq(dumped.iter().filter(is_row)), "log dump has other rows than the feed");
+    ensure!(
+        fed.iter().filter(is_row).eq(dumped.iter().filter(is_row)),
+        "log dump has other rows than the feed"
+    );
     if flavor == Flavor::Mariadb {
         an_ambiguous_rollback_ends_the_feed(&source).await?;
     }

@@ -173,7 +173,7 @@ async fn ends_equal(kind: Kind, failovers: usize) -> Result<()> {
     let mut workload = Workload::create(&source, random.fork()).await?;
     let address = Address::of(&source).await?;
     // With all privileges, only the general log would show a write.
-    let mut tail = Job::tail("admin", address.port, "--convert-charsets")?;
+    let mut tail = Job::tail("admin", address.port, "")?;
     let mut mirror = Job::mirror(address.port, &postgres)?;
     tail.says("following").await?;
     mirror.says("applying").await?;

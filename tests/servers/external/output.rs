@@ -13,7 +13,9 @@ fn a_restart_never_appends_to_half_a_line() {
 
 async fn restarts() -> Result<()> {
     let server = Server::start(Kind::Mariadb, 1, "").await?;
-    server.run("CREATE DATABASE shop; CREATE TABLE shop.t (id INT PRIMARY KEY, v LONGTEXT)").await?;
+    server
+        .run("CREATE DATABASE shop; CREATE TABLE shop.t (id INT PRIMARY KEY, v LONGTEXT)")
+        .await?;
     let mut tail = Job::tail("reader", server.port, "")?;
     tail.says("following").await?;
     // Longer than a block of the search for its start.
@@ -29,7 +31,10 @@ async fn restarts() -> Result<()> {
         server.run(&format!("INSERT INTO shop.t VALUES ({id}, '')")).await?;
         // It parses every line.
         tail.prints(id).await?;
-        ensure!(fs::read_to_string(&path)?.starts_with(whole), "cut at {cut}: a whole line is gone");
+        ensure!(
+            fs::read_to_string(&path)?.starts_with(whole),
+            "cut at {cut}: a whole line is gone"
+        );
     }
 
     tail.stop(Signal::Kill).await?;

@@ -23,6 +23,8 @@ use crate::state::Topic;
 const EVERY: Duration = Duration::from_secs(1);
 /// For a spool, whose capture may be waiting for the space.
 const SPOOL_EVERY: Duration = Duration::from_millis(100);
+/// Each start begins a segment. A spool this small is kept whole, so that `--from` can repeat a short run.
+const SPOOL_KEPT_BYTES: u64 = 1 << 20;
 
 /// What retention must ask the engine, which alone understands the records.
 pub(crate) trait LogUser {
@@ -214,7 +216,7 @@ fn holders(parts: &StorageParts, committed: Option<Lsn>) -> Vec<Holder> {
 
 /// Replaces a spool's limits with the position of its reader. The record there stays, so that its token is found.
 fn keep_only_for_reader(parts: &StorageParts, spool: &Spool, facts: &mut Facts) {
-    facts.limits = Keep { bytes: Some(0), ..Keep::default() };
+    facts.limits = Keep { bytes: Some(SPOOL_KEPT_BYTES), ..Keep::default() };
     let holder = |lsn| Holder { kind: Kind::Applier, name: parts.config.name.to_string(), lsn };
     facts.holders.push(holder(spool::position(spool, parts.view.borrow().as_ref())));
     // The task that holds this may be waiting for capture. It tries again if it loses the records.

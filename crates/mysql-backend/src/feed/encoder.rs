@@ -14,9 +14,9 @@ use serde::Serialize;
 use wal::TransactionClass;
 
 use super::cascades::{Cascade, Cascades};
+use super::catch_up::CatchUp;
 use super::monitor::Monitor;
 use super::shaping::{NO_SERVER, Shaping};
-use super::snapshot::CatchUp;
 use super::{
     Committed, Definitions, Error, Language, Out, Shape, Step, Tables, Warning, ddl_warnings, line,
     numbered,

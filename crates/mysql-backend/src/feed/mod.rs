@@ -21,7 +21,9 @@
 //! Does not: store offsets, serve HTTP, or retain the log (retention does, by `View::lowest_needed`).
 
 mod cascades;
+mod catch_up;
 mod committed;
+mod cursor;
 mod ddl_warnings;
 mod definitions;
 mod encoder;

@@ -96,7 +96,7 @@ impl Reading {
             let prepared = prepared_at(&self.log.records.reader, lsn, || self.check())?;
             prepared.iter().try_for_each(|event| xa_line(event, out))?;
         }
-        let end = self.encoder.catch_up.as_ref().map(|catch_up| catch_up.through());
+        let end = self.encoder.catch_up.as_ref().map(|catch_up| catch_up.through);
         while end.is_none_or(|end| self.log.records.next <= end) {
             let visible = *self.visible.borrow_and_update();
             match self.log.next(visible)? {

@@ -1,7 +1,8 @@
 //! ALTER TABLE, CREATE INDEX and DROP INDEX.
 
 use super::charset::same;
-use super::collation::{self, Collated};
+use super::collated::Collated;
+use super::collation;
 use super::create::{self, COLUMNS_MAX};
 use super::edit::Edit;
 use super::keys;

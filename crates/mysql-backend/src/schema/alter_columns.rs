@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::charset::same;
-use super::collation::Collated;
+use super::collated::Collated;
 use super::defaults::{self, DefaultSpec};
 use super::parse::{Alteration, ColumnChange, Dropped, Position, fit_varchar};
 use super::session::Session;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::collation::{self, Collated};
+use super::collated::Collated;
+use super::collation;
 use super::parse::TableBody;
 use super::session::{Session, mode};
 use super::{

@@ -1,6 +1,7 @@
 //! CREATE, ALTER and DROP DATABASE. `None` means that the statement is not understood.
 
-use super::collation::{self, Clause, Collated};
+use super::collated::Collated;
+use super::collation::{self, Clause};
 use super::edit::Edit;
 use super::parse::{Cursor, charset_clause};
 use super::session::Session;

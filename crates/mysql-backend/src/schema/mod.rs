@@ -8,6 +8,7 @@ mod alter;
 mod alter_columns;
 mod alter_keys;
 mod charset;
+mod collated;
 mod collation;
 mod conversion;
 mod create;

@@ -5,7 +5,7 @@ use plimsoll_mysql::changes::charset_of_collation;
 use plimsoll_mysql::lexer::Lexer;
 use plimsoll_mysql::server::Flavor;
 
-use super::collation::Collated;
+use super::collated::Collated;
 use super::{Context, Statement, TableName};
 
 /// Bits of `sql_mode`.

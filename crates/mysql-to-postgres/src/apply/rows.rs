@@ -22,6 +22,11 @@ const FLUSH_BYTES: usize = 4 << 20;
 /// What a pending row costs in memory besides its cells.
 const ROW_OVERHEAD: usize = 128;
 
+/// A large row is not worth a copy, and its buffer is not worth keeping.
+fn contents(scratch: &mut Vec<u8>) -> Vec<u8> {
+    if scratch.len() >= FLUSH_BYTES { std::mem::take(scratch) } else { scratch.clone() }
+}
+
 impl Replica {
     fn known_plan(&mut self, logged: &Arc<changes::Table>) -> Option<Arc<Plan>> {
         if let Some(plan) = self.last_plan.as_ref().filter(|plan| Arc::ptr_eq(&plan.logged, logged))
@@ -200,10 +205,8 @@ impl Replica {
                 self.selection.replaces.then_some(replacements),
             );
             bytes += self.scratch.len();
-            // A large row is not worth a copy, and its buffer is not worth keeping.
-            let is_large = self.scratch.len() >= FLUSH_BYTES;
             converted
-                .map(|()| if is_large { std::mem::take(&mut self.scratch) } else { self.scratch.clone() })
+                .map(|()| contents(&mut self.scratch))
                 .map_err(|why| Lost { why, cause: Cause::Value })
         };
         let old = before.map(|before| cells(before, &statements.identity, false)).transpose()?;

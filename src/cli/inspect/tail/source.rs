@@ -69,7 +69,9 @@ fn with_state_dir(mut error: anyhow::Error, path: &Path) -> anyhow::Error {
 
 pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::Result<ExitCode> {
     let url = ExternalUrl::parse(url).map_err(|why| Usage(format!("--source: {why}")))?;
-    let is_narrowed = url.bound(args.content.tables.iter_mut().chain(&mut args.snapshot_tables)).map_err(Usage)?;
+    let is_narrowed = url
+        .bound(args.content.tables.iter_mut().chain(&mut args.snapshot_tables))
+        .map_err(Usage)?;
     args.content.tables = args.content.tables.or(url.tables());
     if script.is_none() && args.consumer.is_none() {
         args.consumer = Some(ConsumerName::new("tail")?);

@@ -21,7 +21,7 @@ const BATCH_COUNT: usize = 1024;
 /// A batch of this size suggests a backlog, during which this task never has to wait. The senders and the ACKs
 /// share its thread.
 const YIELD_BYTES: usize = 64 << 10;
-/// Nothing is read beside a larger batch. The next event may be as large, and each is in memory twice.
+/// Nothing is read beside a batch of this size. The next event may be as large, and each is in memory twice.
 const READ_AHEAD_MAX: usize = 16 << 20;
 
 impl<S: Source> EpochContext<'_, S> {
@@ -126,8 +126,8 @@ impl<S: Source> EpochContext<'_, S> {
         };
         let (stamper, stamped) = match bytes {
             ..=BATCH_BYTES => Ok(stamping()),
-            ..=READ_AHEAD_MAX => self.intake.beside(spawn_blocking(stamping)).await,
-            _ => spawn_blocking(stamping).await,
+            READ_AHEAD_MAX.. => spawn_blocking(stamping).await,
+            _ => self.intake.beside(spawn_blocking(stamping)).await,
         }
         .map_err(|_| Error::task_failed())?;
         self.stamper = Some(stamper);

@@ -294,9 +294,6 @@ impl Tracked {
 
     /// Takes the tables that it lacks or doubts from older definitions, which were followed to the same record.
     fn complete(&mut self, mut older: Tracked) {
-        if older.is_inherited != self.is_inherited {
-            return;
-        }
         let is_open = |name: &&TableName| {
             !self.unparsed.contains_key(*name)
                 && self.schema.tables.get(*name).is_none_or(|table| table.doubts(Doubt::Keys))
@@ -305,6 +302,7 @@ impl Tracked {
         for name in names.filter(is_open).cloned().collect::<Vec<_>>() {
             let table = older.table(&name).filter(|table| !table.doubts(Doubt::Keys));
             if let Some(table) = table.filter(|_| !older.has_unknown_keys(&name)) {
+                self.is_inherited |= older.is_inherited;
                 self.adopt(table);
             }
         }

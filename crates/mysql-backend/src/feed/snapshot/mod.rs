@@ -3,9 +3,8 @@
 //! They form one transaction at the snapshot's LSN, from a `snapshot_start` line to a `snapshot_end` line. A resumable
 //! snapshot is divided by `snapshot_checkpoint` lines, and may continue at a later LSN after a [`CatchUp`].
 
-mod catch_up;
 mod columns;
-mod cursor;
+mod rewind;
 pub mod export;
 mod options;
 
@@ -21,9 +20,9 @@ use plimsoll_node::token::Token;
 use serde::Serialize;
 use wal::Lsn;
 
-pub use self::catch_up::CatchUp;
-pub use self::cursor::Cursor;
 pub use self::options::Options;
+pub use super::catch_up::CatchUp;
+pub use super::cursor::Cursor;
 use super::shape::TableShape;
 use super::sql::SqlEncoder;
 use super::{Warning, line};
@@ -237,7 +236,7 @@ impl Lines {
             if let Some(cursor) =
                 self.cursor.as_mut().filter(|_| reader.has_integer_key && number == count)
             {
-                cursor.key = catch_up::key_of(&table.key, &[Some(&row)]).unwrap_or_default();
+                cursor.key = super::catch_up::key_of(&table.key, &[Some(&row)]).unwrap_or_default();
             }
             let Some(encoder) = &mut self.encoder else {
                 reader.shape.apply(&mut row);

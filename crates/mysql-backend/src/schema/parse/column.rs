@@ -7,7 +7,7 @@ use super::data_type::{DataType, data_type};
 use super::formula::formula;
 use super::key::{self, IndexSpec, Key};
 use super::literal;
-use crate::schema::collation::Collated;
+use crate::schema::collated::Collated;
 use crate::schema::defaults::{self, DefaultSpec, Literal};
 use crate::schema::session::{Session, mode};
 use crate::schema::{Column, Doubt, Formula, Generated, IndexKind, Kind, Table, charset, labels};

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::path::{Leg, legs};
 use super::tree::within;
-use super::{CHARSET, DEPTH_MAX, Json};
+use super::{DEPTH_MAX, Json};
 use crate::binlog::reader::Reader;
 
 /// One difference.
@@ -13,10 +13,9 @@ use crate::binlog::reader::Reader;
 pub struct Difference {
     pub op: Operation,
     /// Where: `$.key[7]`.
-    #[serde(serialize_with = "text_or_bytes")]
-    pub path: Vec<u8>,
+    pub path: String,
     /// The new value as JSON text; none where one is removed.
-    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_text")]
+    #[serde(flatten, serialize_with = "value_field")]
     pub value: Option<Json>,
 }
 
@@ -30,21 +29,11 @@ pub enum Operation {
     Remove,
 }
 
-fn as_text<S: serde::Serializer>(value: &Option<Json>, to: S) -> Result<S::Ok, S::Error> {
-    match value {
-        Some(value) => text_or_bytes(&value.text(), to),
-        None => to.serialize_none(),
-    }
-}
-
-/// As the value of a text column.
-fn text_or_bytes<S: serde::Serializer>(text: &[u8], to: S) -> Result<S::Ok, S::Error> {
-    match str::from_utf8(text) {
-        Ok(text) => to.serialize_str(text),
-        Err(_) => {
-            to.collect_map([("base64", STANDARD.encode(text).as_str()), ("charset", CHARSET)])
-        }
-    }
+fn value_field<S: serde::Serializer>(value: &Option<Json>, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_map(value.iter().map(|value| match String::from_utf8(value.text()) {
+        Ok(text) => ("value", text),
+        Err(text) => ("value_base64", STANDARD.encode(text.as_bytes())),
+    }))
 }
 
 /// Decodes the differences, in order. `None` if they are malformed.
@@ -58,9 +47,9 @@ pub fn differences(bytes: &[u8]) -> Option<Vec<Difference>> {
             2 => Operation::Remove,
             _ => return None,
         };
-        let path = field(&mut reader)?.to_vec();
+        let path = str::from_utf8(field(&mut reader)?).ok()?.to_owned();
         // Nested differences could otherwise build a tree that overflows the stack.
-        let depth = DEPTH_MAX.checked_sub(legs(&path)?.len())?;
+        let depth = DEPTH_MAX.checked_sub(legs(path.as_bytes())?.len())?;
         let value = match op {
             Operation::Remove => None,
             _ => Some(within(field(&mut reader)?, depth)?),
@@ -73,7 +62,7 @@ pub fn differences(bytes: &[u8]) -> Option<Vec<Difference>> {
 /// The updated document. `None` if the differences are malformed, or do not fit `json`.
 pub fn patch(mut json: Json, bytes: &[u8]) -> Option<Json> {
     for Difference { op, path, value } in differences(bytes)? {
-        let mut legs = legs(&path)?;
+        let mut legs = legs(path.as_bytes())?;
         if op == Operation::Replace {
             *seek(&mut json, &legs)? = value?;
             continue;

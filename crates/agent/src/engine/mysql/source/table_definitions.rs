@@ -193,7 +193,8 @@ impl Recorder {
             let log = self.parts.log.reader();
             let later = log.segments_in_memory().iter().filter(|it| it.base_lsn > lsn).count();
             // Retention saves the definitions of a spool, whose segments last only a moment.
-            let is_old = self.parts.config.spool.is_none() && (later as u64 >= segments || log.first_lsn() > Some(lsn));
+            let is_old = self.parts.config.spool.is_none()
+                && (later as u64 >= segments || log.first_lsn() > Some(lsn));
             // The shipper has seen DDL a moment before the log has it.
             let had_ddl =
                 std::mem::replace(&mut has_ddl, self.outbox.0.1.swap(false, Ordering::Relaxed));

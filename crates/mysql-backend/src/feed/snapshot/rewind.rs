@@ -1,28 +1,16 @@
-//! Brings the rows that a reader has to the position of a new snapshot, which then delivers the others.
-//!
-//! Changes to rows after the [`Cursor`] are left out, because the snapshot contains them. All DDL is delivered.
+//! Plans the [`CatchUp`] before a snapshot continues: which tables it must read again.
 
 use std::sync::Arc;
 
-use plimsoll_mysql::changes::{Error, Operation, Row, RowChange, Value};
 use wal::{LogReader, Lsn};
 
-use super::{Cursor, Options};
+use super::{CatchUp, Cursor, Options};
 use crate::apply::sql::effect::TableName;
 use crate::feed::cascades::Reach;
 use crate::feed::definitions::scan;
 use crate::feed::monitor::Monitor;
 use crate::feed::{self, Committed, Content, Definitions, Encoder, Language, Out, Tables};
 use crate::schema;
-
-/// The filter for the changes between a token and a snapshot.
-#[derive(Debug, Clone)]
-pub struct CatchUp {
-    cursor: Cursor,
-    /// The tables that the snapshot is about, among the selected ones.
-    added: Tables,
-    through: Lsn,
-}
 
 impl CatchUp {
     /// For the records after `after`, up to the snapshot's. Reads them first, and moves the cursor back to a table whose
@@ -101,55 +89,6 @@ impl CatchUp {
             }
         }
     }
-
-    /// Where the snapshot continues.
-    pub fn cursor(&self) -> &Cursor {
-        &self.cursor
-    }
-
-    pub(in crate::feed) fn through(&self) -> Lsn {
-        self.through
-    }
-
-    /// An update that moves a row across the cursor becomes a delete or an insert.
-    pub(in crate::feed) fn row(&self, mut row: RowChange) -> Result<Option<RowChange>, Error> {
-        let (name, Cursor { table, key, .. }) =
-            ((&row.table.database, &row.table.name), &self.cursor);
-        if !self.added.wants_name(name.0, name.1) || name < (&table.0, &table.1) {
-            return Ok(Some(row));
-        }
-        if name > (&table.0, &table.1) || key.is_empty() {
-            return Ok(None);
-        }
-        let incomplete = || {
-            let what = format!(
-                "during an unfinished snapshot of {}, a change without all column names and values \
-                 (set binlog_row_metadata and binlog_row_image to FULL, and take a new snapshot)",
-                row.table.display()
-            );
-            Error::Unrepresentable { what }
-        };
-        let is_delivered = |images: &[Option<&Row>]| match images[0] {
-            Some(_) => key_of(&row.table.key, images).map(|own| own <= *key).ok_or_else(incomplete),
-            None => Ok(false),
-        };
-        // A minimal after image lacks the columns that stay.
-        let (before, after) = (row.before.as_ref(), row.after.as_ref());
-        let (was, is) = (is_delivered(&[before])?, is_delivered(&[after, before])?);
-        match (was, is) {
-            (false, false) => return Ok(None),
-            (true, true) => {}
-            (true, false) => (row.operation, row.after) = (Operation::Delete, None),
-            (false, true) => {
-                let is_partial = |after: &Row| after.values.len() < row.table.columns.len();
-                if row.before.is_some() && row.after.as_ref().is_some_and(is_partial) {
-                    return Err(incomplete());
-                }
-                (row.operation, row.before) = (Operation::Insert, None);
-            }
-        }
-        Ok(Some(row))
-    }
 }
 
 /// What the cascades in these records reach.
@@ -176,17 +115,4 @@ fn cascades(
         encoder.encode(&mut log, &step, &mut nowhere)?;
     }
     Ok(encoder.cascades.used.unwrap_or_default())
-}
-
-/// The integers in these columns, each from the first image that has it.
-pub(super) fn key_of(columns: &[usize], images: &[Option<&Row>]) -> Option<Vec<i128>> {
-    let part = |column: &usize| {
-        let mut values = images.iter().copied().flatten().flat_map(|row| &row.values);
-        match &values.find(|(at, _)| at == column)?.1 {
-            Value::Integer(number) => Some(i128::from(*number)),
-            Value::Text(digits) => digits.parse().ok(),
-            _ => None,
-        }
-    };
-    columns.iter().map(part).collect::<Option<Vec<_>>>().filter(|key| !key.is_empty())
 }
