@@ -38,6 +38,7 @@ async fn filters_select_and_mistakes_are_reported(flavor: Flavor) -> Result<()> 
         new_streams_refuse_what_matches_nothing(&source, &agent).await?;
     }
     ddl_warns_of_what_the_lines_lack(&source).await?;
+    alter_warns_if_values_change(&source).await?;
     ddl_is_described(&source).await?;
     play.end().await
 }
@@ -180,6 +181,42 @@ async fn ddl_warns_of_what_the_lines_lack(source: &Server) -> Result<()> {
         feed.next().await?;
         let row = feed.next().await?.unwrap_or_default();
         ensure!(row["after"] == json!({ "id": 1 }), "{statement}: {row}");
+    }
+    Ok(())
+}
+
+/// SELECT says whether an ALTER has changed the value. Each case follows the one before in the same table.
+async fn alter_warns_if_values_change(source: &Server) -> Result<()> {
+    sql::run(source, &["CREATE DATABASE v", "CREATE TABLE v.t (id INT, a INT)"]).await?;
+    for (old, value, new) in [
+        ("ENUM('a','b')", "'b'", "ENUM('a','B')"),
+        ("ENUM('a','b')", "'b'", "ENUM('a','b','c')"),
+        ("ENUM('5','7')", "'7'", "INT"),
+        ("VARCHAR(9)", "'abcdef'", "VARCHAR(3)"),
+        ("VARCHAR(9)", "'abcdef'", "VARCHAR(90)"),
+        ("VARCHAR(9) CHARSET utf8mb4", "_utf8mb4 X'E4B8AD'", "VARCHAR(9) CHARSET latin1"),
+        ("INT", "-5", "INT UNSIGNED"),
+        ("INT", "-5", "BIGINT"),
+        ("INT", "NULL", "INT NOT NULL"),
+        ("DECIMAL(5,2)", "1.25", "DECIMAL(5,1)"),
+        ("DATETIME(3)", "'2020-01-01 00:00:00.25'", "DATETIME"),
+    ] {
+        let (define, insert) = (
+            format!("ALTER TABLE v.t MODIFY a {old}"),
+            format!("INSERT INTO v.t VALUES (1, {value})"),
+        );
+        sql::run(source, &["DELETE FROM v.t", &define, &insert]).await?;
+        let select = || sql::rows::<Option<String>>(source, "SELECT HEX(CAST(a AS CHAR)) FROM v.t");
+        let (before, token) = (select().await?, http::token(&source.agent.http).await?);
+        sql::run(source, &["SET sql_mode = ''", &format!("ALTER TABLE v.t MODIFY a {new}")])
+            .await?;
+        let line =
+            Feed::after(source, &token, &["--tables=v.t"])?.next().await?.unwrap_or_default();
+        let warns = line["warnings"][0]["code"] == "PLM555";
+        ensure!(
+            line["op"] == "ddl" && warns == (before != select().await?),
+            "{old} to {new}: {line}"
+        );
     }
     Ok(())
 }

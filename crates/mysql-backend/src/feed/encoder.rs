@@ -247,13 +247,15 @@ impl Encoder {
         out: &mut Out<'_>,
     ) -> Result<(), Error> {
         let Change::Statement { database, text, event } = &change else { return Ok(()) };
-        self.definitions.follow(&change);
+        let rewrites = self.definitions.follow(&change);
         self.forget();
         if !self.tables.wants_change(&change) {
             return Ok(());
         }
         if matches!(self.language, Language::Json) {
-            let (ddl, excluded) = (Ddl::of(database, text, event), &self.shaping.shape.excluded);
+            let (mut ddl, excluded) =
+                (Ddl::of(database, text, event), &self.shaping.shape.excluded);
+            ddl.changes_rows |= rewrites;
             let has_rows = current.class == TransactionClass::CreateSelect;
             ddl_warnings::check_excluded(
                 &ddl,

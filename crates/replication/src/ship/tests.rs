@@ -97,7 +97,7 @@ struct Shipping {
 impl Shipping {
     fn to(source: &Member, target: &Member, grant: Grant, end: End) -> Shipping {
         let grant = Arc::new(grant);
-        let window = Arc::new(Window::new(source.log.reader().epochs()));
+        let window = Arc::new(Window::new(source.log.reader().epochs(), 32 << 20));
         let (commit, committed) = watch::channel(None);
         let (sender, events) = mpsc::channel(64);
         let context = SenderContext {

@@ -9,14 +9,13 @@ use wal::{Frame, LogPoint, Lsn};
 
 use crate::log::history;
 
-/// Bytes of frames kept in memory. A member that lags further is served from disk.
-pub const WINDOW_BYTES: usize = 32 << 20;
-
 /// Recent frames of one epoch, shared by the senders.
 #[derive(Debug)]
 pub struct Window {
     /// The last record of each epoch in the adopted log.
     adopted: Vec<LogPoint>,
+    /// Bytes of frames kept in memory. A member that lags further is served from disk.
+    limit: usize,
     ring: Mutex<Ring>,
     end: watch::Sender<Option<LogPoint>>,
     has_readers: AtomicBool,
@@ -30,9 +29,9 @@ struct Ring {
 
 impl Window {
     /// An empty window after the adopted log, of which `adopted` is the history.
-    pub fn new(adopted: Vec<LogPoint>) -> Window {
+    pub fn new(adopted: Vec<LogPoint>, limit: usize) -> Window {
         let end = watch::Sender::new(adopted.last().copied());
-        Window { adopted, ring: Mutex::default(), end, has_readers: AtomicBool::new(true) }
+        Window { adopted, limit, ring: Mutex::default(), end, has_readers: AtomicBool::new(true) }
     }
 
     /// Whether clients may wait to read the next frames at a replica. If not, their commit point is sent less often.
@@ -63,7 +62,7 @@ impl Window {
     /// `false` if the window is still too large.
     pub fn shrink(&self, kept: Option<Lsn>) -> bool {
         let mut ring = self.ring();
-        while ring.bytes > WINDOW_BYTES {
+        while ring.bytes > self.limit {
             match ring.frames.front() {
                 Some(frame) if Some(frame.last().lsn) <= kept => {
                     ring.bytes -= frame.bytes().len();

@@ -8,8 +8,11 @@ use std::os::unix::fs::FileExt;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, OFlags, fcntl_getfl, fdatasync, fstat};
 use rustix::io::Errno;
+use rustix::pipe::fcntl_setpipe_size;
 
 const BUFFER_BYTES: usize = 128 << 10;
+/// With the default of 64 KiB, a pipe's writer and reader take turns instead of running together.
+const PIPE_BYTES: usize = 1 << 20;
 /// How the lines of `tail` begin.
 const OWN_LINES: [&[u8]; 4] =
     [b"{\"token\":\"", b"{\"cluster\":", b"{\"from\":\"timestamp:", b"{\"op\":\"resolved\""];
@@ -20,6 +23,8 @@ pub(super) fn kind() -> io::Result<FileType> {
 
 /// Unlike [`io::stdout`], it does not write at each line's end.
 pub(super) fn buffered() -> io::Result<BufWriter<File>> {
+    // It may be no pipe, or the user's pipes may be at their limit.
+    let _ = fcntl_setpipe_size(io::stdout(), PIPE_BYTES);
     Ok(BufWriter::with_capacity(BUFFER_BYTES, io::stdout().as_fd().try_clone_to_owned()?.into()))
 }
 

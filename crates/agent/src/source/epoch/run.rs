@@ -32,6 +32,10 @@ use crate::source::interface::{Resumed, Source};
 use crate::source::retry::persist;
 use crate::state::Topic;
 
+/// The frames that stay in memory for other members. No commit waits for those of a spool.
+const WINDOW_BYTES: usize = 32 << 20;
+const SPOOL_WINDOW_BYTES: usize = 4 << 20;
+
 /// Frames shipped and not yet seen by the ACK task.
 const SHIPPED_QUEUE: usize = 1024;
 
@@ -65,7 +69,8 @@ pub(crate) async fn run(
     let (ack_task, commit) = AckTask::new(parts, grant.shipper, me, tracker, !was_replica);
     let (to_ack_task, from_stamper) = mpsc::channel(SHIPPED_QUEUE);
     let (events, peer_events) = mpsc::channel(REPORT_QUEUE);
-    let window = Arc::new(Window::new(adopted_log.epochs.clone()));
+    let limit = if parts.config.spool.is_some() { SPOOL_WINDOW_BYTES } else { WINDOW_BYTES };
+    let window = Arc::new(Window::new(adopted_log.epochs.clone(), limit));
     let mut ack_handle = tokio::spawn(ack_task.run(
         from_stamper,
         peer_events,

@@ -118,14 +118,16 @@ impl<S: Source> EpochContext<'_, S> {
     ) -> Result<Vec<Stamped>, Error> {
         let mut stamper = self.stamper.take().ok_or_else(Error::task_failed)?;
         let bytes: usize = bodies.iter().map(stamp::size).sum();
-        let codec = if bytes > BATCH_BYTES { self.bulk_codec() } else { Codec::Lz4 };
+        // A spool keeps nothing for long, and holds up no ACK.
+        let is_bulk = bytes > BATCH_BYTES && (self.space.is_none() || bytes >= READ_AHEAD_MAX);
+        let codec = if is_bulk { self.bulk_codec() } else { Codec::Lz4 };
         let stamping = move || {
             stamper.set_codec(codec);
             let stamped = stamper.stamp(bodies, timestamps);
             (stamper, stamped)
         };
         let (stamper, stamped) = match bytes {
-            ..=BATCH_BYTES => Ok(stamping()),
+            _ if !is_bulk => Ok(stamping()),
             READ_AHEAD_MAX.. => spawn_blocking(stamping).await,
             _ => self.intake.beside(spawn_blocking(stamping)).await,
         }

@@ -90,11 +90,17 @@ impl Lookup {
         (self.keys, self.provisional_since, self.has_changed) = (None, None, true);
     }
 
-    pub fn follow(&mut self, statement: (&str, &str), event: &Event) {
-        if let Some(tracked) = &mut self.tracked {
-            tracked.follow(self.checker.ahead.position(), statement, event);
+    /// Returns whether it is an ALTER that may have changed values.
+    pub fn follow(&mut self, statement: (&str, &str), event: &Event, is_alter: bool) -> bool {
+        let position = self.checker.ahead.position();
+        // That takes the definition from before it.
+        if let Some(before) = position.previous().filter(|_| is_alter && self.tracked.is_none()) {
+            self.load(before);
         }
+        let rewrites =
+            self.tracked.as_mut().is_some_and(|it| it.follow(position, statement, event));
         self.forget_answers();
+        is_alter && rewrites
     }
 
     /// Whether [`Lookup::see`] needs the record.
@@ -122,8 +128,12 @@ impl Lookup {
     }
 
     pub fn tracked(&mut self) -> &mut Tracked {
+        self.load(self.checker.ahead.position())
+    }
+
+    fn load(&mut self, position: Lsn) -> &mut Tracked {
         let ahead = &self.checker.ahead;
-        let (log, position, monitor) = (&ahead.log, ahead.position(), &ahead.monitor);
+        let (log, monitor) = (&ahead.log, &ahead.monitor);
         // What it has stays valid if the log has lost its records, as while a feed reads the archive.
         if (take(&mut self.is_outdated) || self.tracked.is_none())
             && let Some(newer) = Tracked::before(log, position, monitor)

@@ -21,7 +21,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use plimsoll_mysql::binlog::Event;
 use plimsoll_mysql::changes::defined::Defined;
 use plimsoll_mysql::changes::statement::is_dml;
 use plimsoll_mysql::changes::{Change, DeclaredColumns, Table, may_set_savepoint};
@@ -117,25 +116,17 @@ impl Definitions {
         }
     }
 
-    /// Call with each change, before the next one is read.
-    pub fn follow(&self, change: &Change) {
-        if let Change::Statement { database, text, event } = change {
-            self.follow_ddl(&Ddl::of(database, text, event));
-            self.track(database, text, event);
-        }
-    }
-
-    /// The half of [`Definitions::follow`] for a server's answers.
-    pub(super) fn follow_ddl(&self, ddl: &Ddl) {
-        self.server.follow(ddl);
-    }
-
-    /// The half for the tracked definitions.
-    pub(super) fn track(&self, database: &str, text: &str, event: &Event) {
+    /// Call with each change, before the next one is read. Returns whether it is an ALTER that may have changed values.
+    pub fn follow(&self, change: &Change) -> bool {
+        let Change::Statement { database, text, event } = change else { return false };
+        let ddl = Ddl::of(database, text, event);
+        self.server.follow(&ddl);
         // CREATE TABLE ... SELECT in statement format is both.
-        if !is_dml(text, event) || Ddl::of(database, text, event).effect != Effect::None {
-            self.with(|lookup| lookup.follow((database, text), event));
+        if is_dml(text, event) && ddl.effect == Effect::None {
+            return false;
         }
+        let is_alter = matches!(ddl.effect, Effect::Alter { .. });
+        self.with(|lookup| lookup.follow((database, text), event, is_alter)).unwrap_or(false)
     }
 
     /// Whether the last attempt to ask a server has failed.

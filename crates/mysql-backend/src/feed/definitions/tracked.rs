@@ -64,6 +64,15 @@ fn is_doubtful(table: &Table) -> bool {
         || table.columns.iter().any(|column| labels_of(column).contains(&Label::Unknown))
 }
 
+fn rewrites_values(change: &schema::Change) -> bool {
+    let Some((before, after)) = change.before.as_ref().zip(change.after.as_ref()) else {
+        return false;
+    };
+    after.lost.is_some()
+        || after.doubts(Doubt::Columns) && !before.doubts(Doubt::Columns)
+        || change.origins.iter().any(|origin| matches!(origin, schema::Origin::Cut { .. }))
+}
+
 /// Whether a CREATE may have found its object there already.
 pub(super) fn is_conditional(ddl: &Ddl, text: &str) -> bool {
     ddl.kind.starts_with("create_") && words(text.as_bytes()).any(|word| word == "exists")
@@ -160,7 +169,9 @@ impl Tracked {
     ) -> Result<(), Error> {
         read(log, self.at.next()..=to, monitor, |lsn, seen| {
             match seen {
-                Seen::Ddl { database, text, event } => self.follow(lsn, (database, text), event),
+                Seen::Ddl { database, text, event } => {
+                    self.follow(lsn, (database, text), event);
+                }
                 Seen::Gap => self.forget(),
                 Seen::NewServer => self.is_inherited = true,
                 Seen::Definitions(_) => {}
@@ -179,24 +190,35 @@ impl Tracked {
         *self = Tracked { has_doubts: true, ..Tracked::empty(context, self.at) };
     }
 
-    /// Ignores a record that it has followed already.
-    pub(super) fn follow(&mut self, lsn: Lsn, (database, text): (&str, &str), event: &Event) {
+    /// Ignores a record that it has followed already. Returns whether values of existing rows may have changed.
+    pub(super) fn follow(
+        &mut self,
+        lsn: Lsn,
+        (database, text): (&str, &str),
+        event: &Event,
+    ) -> bool {
         if lsn <= self.at {
-            return;
+            return false;
         }
         (self.at, self.schema.context.is_ahead) = (lsn, Some(lsn) <= self.read_until);
         let ddl = Ddl::of(database, text, event);
         if !self.is_recorded && is_conditional(&ddl, text) {
-            return;
+            return false;
         }
         self.prepare(&ddl, (database, text), event);
         let Ok(outcome) = schema::follow_event(&mut self.schema, (database, text), event) else {
-            return self.forget();
+            self.forget();
+            return true;
         };
+        let rewrites = outcome.changes.iter().any(rewrites_values);
         let mut changed = outcome.changes.iter().filter_map(|change| change.after.as_ref());
         self.has_doubts |= outcome.incomplete.is_some() || changed.any(is_doubtful);
         let mut still_unknown = Vec::new();
         for change in outcome.changes {
+            // A later statement shows only if this one is forgotten.
+            let table =
+                change.after.as_ref().and_then(|after| self.schema.tables.get_mut(&after.name));
+            table.into_iter().for_each(|table| table.lost = None);
             if change.before.is_some_and(|before| self.unknown_keys.remove(&before.name)) {
                 still_unknown.extend(change.after.map(|after| after.name));
             }
@@ -212,6 +234,7 @@ impl Tracked {
                 self.doubt_keys(name);
             }
         }
+        rewrites
     }
 
     /// Gives the schema what following the statement needs.

@@ -57,6 +57,7 @@ async fn attempt(parts: &SnapshotParts, contents: Contents) -> Result<Opened, Er
     let witness =
         || Error::Refused(format!("{} is a witness: it has no server", parts.config.name));
     let server = &parts.config.server().ok_or_else(witness)?.connection;
+    position::wait_for_start(parts).await;
     let role = position::healthy_role(parts)?;
     let mut session = reading_session(server).await?;
     let flavor = session.flavor();

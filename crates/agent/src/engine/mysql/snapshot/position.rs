@@ -26,6 +26,7 @@ const STATEMENT_MAX: Duration = Duration::from_secs(3600);
 /// How long to retry, and the pause between attempts.
 const SEARCH_MAX: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(20);
+const START_WAIT: Duration = Duration::from_secs(3);
 /// MySQL's writes are paused only if neither GTIDs nor rows have given the position for so long.
 const LOCK_AFTER: Duration = Duration::from_secs(10);
 /// Between two such attempts, each of which can hold writers up.
@@ -42,6 +43,15 @@ pub(crate) async fn reading_session(
     session.without_binlog().await?;
     settle(&mut session).await?;
     Ok(session)
+}
+
+/// `tail --source` and `mirror` ask for their snapshot while their agent starts.
+pub(super) async fn wait_for_start(parts: &SnapshotParts) {
+    if parts.config.spool.is_some() {
+        let mut state = parts.shared.watch();
+        let started = async { state.wait_for(|state| state.serving).await.is_ok() };
+        let _ = tokio::time::timeout(START_WAIT, started).await;
+    }
 }
 
 /// This member's role, if its server's data can be trusted.
