@@ -32,8 +32,8 @@ pub(super) const EXIT_CODES: [(u8, &str); 3] = [
     (0, "Success."),
     (
         1,
-        "The command failed or was not confirmed, or its check (`status`, `doctor`, `verify`) found a \
-         problem. `plimsoll explain CODE` describes an error.",
+        "The command failed or was not confirmed, or `doctor` or `verify` found a problem, or `status` found \
+         that commits cannot proceed. `plimsoll explain CODE` describes an error.",
     ),
     (2, "Usage error: an argument is invalid, or is missing and has no default."),
 ];
