@@ -83,7 +83,9 @@ fn by_variables(from: &str, column: &Column, positions: &[usize]) -> String {
         declarations.push(format!("DECLARE v{at} TYPE OF {from}.{name} DEFAULT {number}"));
         rows.push(format!("SELECT {},HEX(v{at})", at + 1));
     }
-    format!("BEGIN NOT ATOMIC {};{};END", declarations.join(";"), rows.join(" UNION ALL "))
+    let (declarations, rows) = (declarations.join(";"), rows.join(" UNION ALL "));
+    // Strict mode refuses a type with labels that are equal in its collation, as all emoji are in some.
+    format!("SET STATEMENT sql_mode='' FOR BEGIN NOT ATOMIC {declarations};{rows};END")
 }
 
 /// The columns of a recursive query have the types of its first part, so the numbers of the second become labels. No row
