@@ -41,8 +41,8 @@ const MARIADB: [(&str, &str); 3] = [
 async fn labels_and_late_ddl_give_what_select_does(kind: Kind) -> Result<()> {
     let (server, postgres) = tokio::try_join!(Server::start(kind, 1, ""), Standalone::start(&[]))?;
     server.run(VOTES).await?;
-    // It shows a label only in a row.
-    if kind == Kind::Mysql57 {
+    // These show a label only in a row.
+    if kind != Kind::Mariadb && !server.rows("SELECT VERSION()").await?.concat().starts_with('9') {
         server.run("INSERT INTO shop.votes VALUES (1, 1, 256), (2, 2, 513), (3, 3, 0)").await?;
     }
     let (mut tail, mirror) =
@@ -60,10 +60,6 @@ async fn labels_and_late_ddl_give_what_select_does(kind: Kind) -> Result<()> {
     }
     ensure!(files.iter().all(|file| *file == files[0]), "a write caused a copy: {}", mirror.said());
     server.run("INSERT INTO shop.votes VALUES (7, 4, 0)").await?;
-    if kind == Kind::Mysql57 {
-        tail.fails_with("column v of shop.votes").await?;
-        tail.start()?;
-    }
     ensure!(printed(&tail, 7, "v").await? == "🤷", "a label that no row had is wrong");
     let query = "SELECT v FROM shop.votes WHERE id = 7";
     has(&postgres, query, &["🤷"]).await.with_context(|| mirror.said())?;

@@ -47,7 +47,7 @@ pub struct Args {
 }
 
 /// The tests that depend most on the server's version.
-const ON_ALL_VERSIONS: &str = "coverage|external::generated|failover|operations::native";
+const ON_ALL_VERSIONS: &str = "coverage|external::(generated|labels)|failover|operations::native";
 
 /// Runs every stage, and prints how long each took.
 ///

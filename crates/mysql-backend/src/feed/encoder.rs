@@ -7,7 +7,7 @@ use plimsoll_mysql::binlog::Event;
 use plimsoll_mysql::changes::line::{NamedTable, Opening, check_values, field};
 use plimsoll_mysql::changes::statement::{excerpt, is_dml};
 use plimsoll_mysql::changes::{
-    self, Change, Changes, Dialect, Envelope, Numbered, RowChange, TableCache, credentials,
+    self, Change, Changes, Dialect, Envelope, Numbered, RowChange, TableCache, Value, credentials,
 };
 use plimsoll_node::token::Token;
 use serde::Serialize;
@@ -132,6 +132,11 @@ impl Encoder {
         {
             return Err(line::savepoint_error(&envelope, name));
         }
+        if self.definitions.lacks_labels()
+            && log.changes(step)?.is_some_and(|again| self.has_unknown_label(again))
+        {
+            self.definitions.look_for_labels();
+        }
         let (opening, dialect) = (Opening::new(&envelope), log.dialect(lsn)?);
         let mut current = Current {
             envelope,
@@ -159,6 +164,19 @@ impl Encoder {
             }
         }
         Ok(())
+    }
+
+    /// Reads the rows ahead, up to any DDL or error.
+    fn has_unknown_label(&self, changes: Changes) -> bool {
+        let changes = changes.with_declared_columns(self.definitions.clone());
+        let mut rows = changes.map_while(|change| match change {
+            Ok(Change::Row(row)) => Some(row),
+            _ => None,
+        });
+        rows.any(|row| {
+            let mut values = row.before.iter().chain(&row.after).flat_map(|image| &image.values);
+            values.any(|(_, value)| *value == Value::UnknownLabel)
+        })
     }
 
     /// Drops what was derived from the definitions.

@@ -37,17 +37,20 @@ pub(super) async fn read(
     let from = format!("{}.{}", quoted(database), quoted(name));
     for column in &table.columns {
         let (Kind::Enum(shown) | Kind::Set(shown)) = &column.kind else { continue };
-        if is_mysql_5_7(session.flavor(), session.version()) {
-            stored.extend(search(session, (&table, &from), column).await?);
-            continue;
-        }
-        let doubtful: Vec<usize> =
+        let mut doubtful: Vec<usize> =
             (0..shown.len()).filter(|at| shown[*at].contains(SUBSTITUTES)).collect();
-        for positions in doubtful.chunks(LABELS_PER_QUERY) {
+        let (mut found, has_queries) =
+            (Vec::new(), !is_mysql_5_7(session.flavor(), session.version()));
+        for positions in doubtful.chunks(LABELS_PER_QUERY).filter(|_| has_queries) {
             let query = if context.mariadb { by_variables } else { by_recursion };
             let rows = attempt(session, query(&from, column, positions)).await?;
-            stored.extend(rows.iter().flatten().filter_map(|row| label(column, row)));
+            found.extend(rows.iter().flatten().filter_map(|row| label(column, row)));
         }
+        if !context.mariadb {
+            doubtful.retain(|at| found.iter().all(|one| one.position != *at));
+            found.extend(search(session, (&table, &from), column, doubtful).await?);
+        }
+        stored.extend(found);
     }
     Ok(stored)
 }
@@ -89,7 +92,7 @@ fn by_variables(from: &str, column: &Column, positions: &[usize]) -> String {
 }
 
 /// The columns of a recursive query have the types of its first part, so the numbers of the second become labels. No row
-/// of the table is read.
+/// of the table is read. MySQL 8 makes that column a VARCHAR, and gives the numbers back.
 fn by_recursion(from: &str, column: &Column, positions: &[usize]) -> String {
     let row = |&at: &usize| format!("SELECT {} n,{} v", at + 1, stored_number(column, at));
     let numbers = positions.iter().map(row).collect::<Vec<_>>().join(" UNION ALL ");
@@ -101,16 +104,16 @@ fn by_recursion(from: &str, column: &Column, positions: &[usize]) -> String {
     )
 }
 
-/// MySQL 5.7 has neither, and shows a label only in a row that has it. In a large table, this looks at the first
-/// rows and at the last.
+/// Before version 9, MySQL shows a label only in a row that has it. In a large table, this looks at the first rows and
+/// at the last.
 async fn search(
     session: &mut Session,
     (table, from): (&Table, &str),
     column: &Column,
+    mut missing: Vec<usize>,
 ) -> Result<Vec<StoredLabel>, Error> {
     let labels = schema::labels_of(column);
-    let mut missing: Vec<usize> =
-        (0..labels.len()).filter(|at| labels[*at] == Label::Unknown).collect();
+    missing.retain(|at| labels[*at] == Label::Unknown);
     // The text of a SET does not show where such a member is.
     if matches!(&column.kind, Kind::Set(all) if all.iter().any(String::is_empty)) {
         missing.clear();

@@ -176,8 +176,8 @@ pub fn check_values(row: &RowChange) -> Result<(), Error> {
                 "that may be signed or unsigned (set binlog_row_metadata=FULL on every server)"
             }
             Value::UnknownLabel => {
-                "whose label the server shows only in rows (start the feed again, which looks for such a \
-                 row; if it ends here again, take a new snapshot)"
+                "whose label the server shows only in a row, of which none was found (set \
+                 binlog_row_metadata=FULL or give the label to a row that stays, and take a new snapshot)"
             }
             _ => return None,
         };

@@ -39,13 +39,14 @@ impl Tables {
         for _ in 0..TABLES {
             tables.add(client).await?;
         }
-        if client.version < (8, 0) {
+        if flavor == Flavor::Mysql && client.version < (9, 0) {
             tables.drop_doubtful_labels(client).await?;
         }
         Ok(tables)
     }
 
-    /// MySQL 5.7 tells what a `?` in a label stands for only in a row that has it, or in DDL that the feed has read.
+    /// Before version 9, MySQL tells what a `?` in a label stands for only in a row that has it, or in DDL that the feed
+    /// has read.
     async fn drop_doubtful_labels(&self, client: &mut Client) -> Result<()> {
         for table in self.existing(client).await? {
             for (name, _) in table.columns.iter().filter(|(_, it)| it.definition.contains('?')) {

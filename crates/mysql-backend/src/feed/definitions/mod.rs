@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use plimsoll_mysql::changes::defined::Defined;
+use plimsoll_mysql::changes::defined::{Defined, Label};
 use plimsoll_mysql::changes::statement::is_dml;
 use plimsoll_mysql::changes::{Change, DeclaredColumns, Table, may_set_savepoint};
 use wal::{Body, LogReader, Lsn};
@@ -52,11 +52,13 @@ pub struct Definitions {
     lookup: Option<Mutex<Lookup>>,
     /// The tables that a feed decodes.
     tables: OnceLock<Tables>,
-    // These three spare each transaction the lock.
+    // These spare each transaction the lock.
     /// The record that is being read, or 0.
     position: AtomicU64,
     generation: AtomicU64,
     is_provisional: AtomicBool,
+    /// A table has been defined with a label that is not known.
+    lacks_labels: AtomicBool,
 }
 
 impl fmt::Debug for Definitions {
@@ -127,6 +129,18 @@ impl Definitions {
         }
         let is_alter = matches!(ddl.effect, Effect::Alter { .. });
         self.with(|lookup| lookup.follow((database, text), event, is_alter)).unwrap_or(false)
+    }
+
+    /// Whether a row may have a label that is not known.
+    pub(super) fn lacks_labels(&self) -> bool {
+        self.lacks_labels.load(Relaxed)
+    }
+
+    /// Call when one has: a server that shows labels only in rows can now tell it.
+    pub(super) fn look_for_labels(&self) {
+        self.lacks_labels.store(false, Relaxed);
+        self.server.forget_all();
+        self.with(Lookup::forget_answers);
     }
 
     /// Whether the last attempt to ask a server has failed.
@@ -230,7 +244,10 @@ impl DeclaredColumns for Definitions {
 
     fn define(&self, logged: &Table) -> Result<Option<Arc<Defined>>, String> {
         let is_selected = self.tables.get().is_none_or(|tables| tables.wants(logged));
-        self.with(|lookup| lookup.define(logged, is_selected)).unwrap_or(Ok(None))
+        let defined = self.with(|lookup| lookup.define(logged, is_selected)).unwrap_or(Ok(None))?;
+        let mut columns = defined.iter().flat_map(|defined| &defined.columns);
+        self.lacks_labels.fetch_or(columns.any(|it| it.labels.contains(&Label::Unknown)), Relaxed);
+        Ok(defined)
     }
 
     fn fraction(&self, database: &str, table: &str, column: &str) -> u8 {
