@@ -131,6 +131,11 @@ fn routes_status_changes_and_configuration_keep_their_fields() -> Result<()> {
                 UPGRADING.contains(&format!("| `{}` |", path.trim_start_matches('.')))
             });
         }
+        // For a parameter, it gives the old value.
+        for (path, field) in old.iter_mut().filter(|_| name == "openapi.json") {
+            let parameter = path.rsplit('"').nth(1).unwrap_or(path);
+            field.default.take_if(|value| UPGRADING.contains(&format!("`{parameter}={value}`")));
+        }
         ensure!(old.len() > 20, "{name}: the fixture has only {old:?}");
         let found = breaks(&old, &new, direction);
         ensure!(found.is_empty(), "{name}:\n{}", found.join("\n"));

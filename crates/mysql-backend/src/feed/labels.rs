@@ -1,6 +1,6 @@
 //! Reads the ENUM and SET labels that SHOW CREATE TABLE may have altered, with only the privilege SELECT.
 
-use plimsoll_mysql::changes::defined::Label;
+use plimsoll_mysql::changes::Label;
 use plimsoll_mysql::server::version::is_mysql_5_7;
 use plimsoll_mysql::server::{Error, Flavor, Row, Session, text};
 

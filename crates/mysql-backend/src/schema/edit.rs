@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use plimsoll_mysql::changes::defined::Label;
+use plimsoll_mysql::changes::Label;
 
 use super::{
     Cause, Change, Doubt, ForeignKey, Kind, Origin, Outcome, Partitioning, Schema, Table,

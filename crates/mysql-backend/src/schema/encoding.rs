@@ -3,7 +3,7 @@
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use plimsoll_mysql::changes::defined::Label;
+use plimsoll_mysql::changes::Label;
 
 use super::charset;
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use plimsoll_mysql::changes::defined::Label;
+use plimsoll_mysql::changes::Label;
 use serde::{Deserialize, Serialize};
 
 use super::encoding::Encoding;

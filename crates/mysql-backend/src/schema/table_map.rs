@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use plimsoll_mysql::binlog::ColumnType;
-use plimsoll_mysql::changes::defined::{Defined, DefinedColumn, Label};
+use plimsoll_mysql::changes::Label;
+use plimsoll_mysql::changes::defined::{Defined, DefinedColumn};
 use plimsoll_mysql::changes::{self, Detail};
 
 use super::{Column, Doubt, Index, IndexKind, Kind, Table, labels_of};

@@ -1,8 +1,8 @@
 //! What a server cannot easily be made to log. `tests/servers/postgres_ddl/mod.rs` compares the rest with real servers.
 
 use plimsoll_mysql::binlog::{QueryCharset, StatusVars};
+use plimsoll_mysql::changes::Label;
 use plimsoll_mysql::changes::Value;
-use plimsoll_mysql::changes::defined::Label;
 
 use crate::schema::{
     Doubt, Origin, Outcome, RowDefinition, Schema, Statement, Table, follow, labels_of,

@@ -2,7 +2,7 @@
 
 use super::Error;
 use super::decode_legacy;
-use super::defined::Label;
+use super::label::Label;
 use crate::binlog::{Checksum, ColumnType, FormatDescription, TableMap};
 use crate::charset::Charset;
 

@@ -1,6 +1,6 @@
 //! Parses a table map's column metadata, for decoding values.
 
-use super::defined::Label;
+use super::label::Label;
 use super::{Column, DeclaredColumns, Detail, Dialect, Error, Table};
 use crate::binlog::reader::Reader;
 use crate::binlog::{ColumnType, TableMap, TableMetadata};

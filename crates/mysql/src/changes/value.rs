@@ -8,8 +8,8 @@ use bytes::Bytes;
 use flate2::read::{DeflateDecoder, ZlibDecoder};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
-use super::defined::Label;
 use super::json::{self, Difference, Json};
+use super::label::Label;
 use super::{Column, Detail, EXPANDED_MAX, Text, temporal};
 use crate::binlog::{Cell, number};
 use crate::charset::Charset;

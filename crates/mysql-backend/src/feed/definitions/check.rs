@@ -9,7 +9,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-use plimsoll_mysql::changes::defined::Label;
+use plimsoll_mysql::changes::Label;
 use plimsoll_node::backoff::Backoff;
 use wal::{Body, LogReader, Lsn};
 

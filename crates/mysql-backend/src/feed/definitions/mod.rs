@@ -21,7 +21,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use plimsoll_mysql::changes::defined::{Defined, Label};
+use plimsoll_mysql::changes::Label;
+use plimsoll_mysql::changes::defined::Defined;
 use plimsoll_mysql::changes::statement::is_dml;
 use plimsoll_mysql::changes::{Change, DeclaredColumns, Table, may_set_savepoint};
 use wal::{Body, LogReader, Lsn};

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use plimsoll_mysql::binlog::Event;
-use plimsoll_mysql::changes::defined::Label;
+use plimsoll_mysql::changes::Label;
 use plimsoll_mysql::changes::statement::unicode_session;
 use plimsoll_mysql::lexer::Lexer;
 use plimsoll_mysql::sql::{Cursor, words};

@@ -21,8 +21,9 @@ pub(crate) struct Asked {
     /// In SQL: leave out what makes triggers and scheduled events.
     #[serde(default)]
     without_triggers: bool,
-    /// In JSON: give text in legacy character sets as strings instead of base64. Default: true.
-    convert_charsets: Option<bool>,
+    /// In JSON: give text in legacy character sets as strings. With `false`, it is base64.
+    #[serde(default = "on")]
+    convert_charsets: bool,
     /// Report DML in statement format and continue, instead of ending there.
     #[serde(default)]
     report_statements: bool,
@@ -41,8 +42,9 @@ pub(crate) struct Asked {
     /// The consumer's filters change.
     #[serde(default)]
     change_filters: bool,
-    /// Give MariaDB's UUID, INET4 and INET6 values as text. Default: true.
-    convert_types: Option<bool>,
+    /// Give MariaDB's UUID, INET4 and INET6 values as text. With `false`, they are base64.
+    #[serde(default = "on")]
+    convert_types: bool,
     /// Add `types` to each row.
     #[serde(default)]
     column_types: bool,
@@ -52,6 +54,10 @@ pub(crate) struct Asked {
     progress_interval: Option<String>,
     #[serde(default)]
     xa: bool,
+}
+
+fn on() -> bool {
+    true
 }
 
 impl Asked {
@@ -81,8 +87,8 @@ impl Asked {
         let excluded = self.exclude_columns.as_deref().map(str::parse).transpose().map_err(bad)?;
         let shape = Shape {
             excluded: excluded.unwrap_or_default(),
-            convert_charsets: self.convert_charsets.unwrap_or(true),
-            convert_types: self.convert_types.unwrap_or(true),
+            convert_charsets: self.convert_charsets,
+            convert_types: self.convert_types,
             column_types,
             describe_ddl,
         };
