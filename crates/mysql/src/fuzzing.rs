@@ -104,10 +104,12 @@ pub(crate) fn read_event(event: &Event, checksum: Checksum) {
 fn feed_statement(event: &Event, checksum: Checksum) {
     for mariadb in [false, true] {
         let scope = Scope { database: Some("d".to_owned()), ..Scope::default() };
-        let mut filter = Filter::new(scope, Dialect { checksum, mariadb }, Default::default());
+        let mut filter =
+            Filter::new(scope, Dialect { checksum, mariadb, is_5_7: false }, Default::default());
         filter.apply(Assembled::Piece(event.raw.clone()));
         let open = || Ok(std::iter::once(Ok(event.raw.clone())));
-        if let Ok(changes) = Changes::in_chunks(Dialect { checksum, mariadb }, open) {
+        if let Ok(changes) = Changes::in_chunks(Dialect { checksum, mariadb, is_5_7: false }, open)
+        {
             assert!(changes.report_statements(true).convert_charsets(true).count() <= 1);
         }
     }
@@ -175,7 +177,7 @@ fn encode_rows(events: &[Event]) {
         events: expanded.collect::<Vec<Bytes>>().concat().into(),
     };
     for mariadb in [false, true] {
-        let dialect = Dialect { checksum: Checksum::None, mariadb };
+        let dialect = Dialect { checksum: Checksum::None, mariadb, is_5_7: false };
         let Ok(changes) = Changes::of(&transaction, dialect) else { continue };
         let timestamp = Timestamp::from_bits(1 << 8).expect("is not 0");
         let envelope = Envelope::new(String::new(), Lsn::FIRST, timestamp, &transaction);
@@ -207,7 +209,7 @@ pub fn json(bytes: &[u8]) {
     let length = usize::from(u16::from_le_bytes(*length)).min(bytes.len());
     let (document, differences) = bytes.split_at(length);
     let (before, mut text) = (json::document(document), Vec::new());
-    let written = json::write_text(document, &mut text);
+    let written = json::write_text(document, false, &mut text);
     assert_eq!(written.map(|()| text), before.as_ref().map(json::Json::text));
     let Some(before) = before else { return };
     is_json(&before);

@@ -257,7 +257,7 @@ pub fn only_read(general_log: &Path) -> Result<()> {
 
 fn is_reading(statement: &str) -> bool {
     let statement = statement.trim_start_matches([' ', '(', '\n']).to_uppercase();
-    let statement = statement.trim_start_matches("BEGIN NOT ATOMIC ");
+    let statement = statement.trim_start_matches("SET STATEMENT SQL_MODE='' FOR BEGIN NOT ATOMIC ");
     let starts = ["SELECT", "SHOW", "START TRANSACTION", "SAVEPOINT", "ROLLBACK", "COMMIT", "DO "];
     let lasts =
         ["GLOBAL ", "PERSIST", "PASSWORD", " FOR "].iter().any(|word| statement.contains(word));

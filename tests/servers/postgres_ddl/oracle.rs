@@ -273,7 +273,11 @@ impl Oracle {
         let logged = self.logged()?;
         self.observer.query_drop("DROP TABLE probe.copy").await?;
         self.logged()?;
-        let dialect = Dialect { checksum: Checksum::Crc32, mariadb: self.schema.context.mariadb };
+        let dialect = Dialect {
+            checksum: Checksum::Crc32,
+            mariadb: self.schema.context.mariadb,
+            is_5_7: false,
+        };
         let mut rows = Vec::new();
         for event in Changes::in_pieces(dialect, [Ok(row_events(&logged))].into_iter()) {
             if let changes::Change::Row(change) = event? {

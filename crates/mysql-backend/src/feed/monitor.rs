@@ -73,7 +73,7 @@ mod tests {
 
     /// Reads ahead in a transaction of three chunks.
     fn read_ahead(monitor: &Monitor) -> Result<Changes, changes::Error> {
-        let dialect = Dialect { checksum: Checksum::None, mariadb: true };
+        let dialect = Dialect { checksum: Checksum::None, mariadb: true, is_5_7: false };
         Changes::in_chunks(dialect, || Ok(monitor.clone().watch((0..3).map(|_| Ok(Bytes::new())))))
     }
 

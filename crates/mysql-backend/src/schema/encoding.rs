@@ -30,12 +30,12 @@ impl<'a> Encoding<'a> {
 
     /// What is left of `text` in it. `None` if that is not certain.
     pub fn keep(&self, text: &str, mariadb: bool) -> Option<String> {
-        // The legacy sets of several bytes map some characters one way. MariaDB's `utf8` can mean utf8mb4.
-        let replaces = charset::width(self.charset) == 1 && !self.charset.is_empty()
-            || self.charset == "ucs2"
-            || self.charset == "utf8mb3" && !mariadb;
+        // MariaDB's `utf8` can mean utf8mb4.
+        let replaces = !(self.charset.is_empty() || self.charset == "utf8mb3" && mariadb);
         let kept = |letter| match self.charset == "gb18030" || !self.codes(letter).is_empty() {
             true => Some(letter),
+            // The only character that is stored as another one.
+            false if self.charset == "cp932" && letter == '\u{6661}' => None,
             false => replaces.then_some('?'),
         };
         text.chars().map(kept).collect()

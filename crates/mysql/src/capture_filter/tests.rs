@@ -55,7 +55,7 @@ fn only_other_databases_rows_go_and_every_transaction_stays() {
     }
 }
 
-const PLAIN: Dialect = Dialect { checksum: Checksum::None, mariadb: true };
+const PLAIN: Dialect = Dialect { checksum: Checksum::None, mariadb: true, is_5_7: false };
 
 fn header(kind: EventKind) -> EventHeader {
     EventHeader { timestamp: 0, kind, server_id: 1, event_len: 0, log_pos: 0, flags: EventFlags(0) }

@@ -123,6 +123,7 @@ impl Selected {
                 words: Vec::new(),
                 verbatim: forms.verbatim,
                 convert_charsets: forms.convert_charsets && !forms.verbatim,
+                is_5_7: false,
             });
         }
         let map = TableMap {

@@ -12,13 +12,16 @@ pub struct Dialect {
     pub checksum: Checksum,
     /// MariaDB counts GEOMETRY among the columns that have a character set.
     pub mariadb: bool,
+    /// MySQL 5.7 prints JSON in its own way.
+    pub is_5_7: bool,
 }
 
 impl Dialect {
     pub fn of(event: &[u8]) -> Result<Dialect, Error> {
         let format = FormatDescription::decode(event)?;
         let mariadb = format.server_version.contains("MariaDB");
-        Ok(Dialect { checksum: format.checksum, mariadb })
+        let is_5_7 = !mariadb && format.server_version.starts_with("5.");
+        Ok(Dialect { checksum: format.checksum, mariadb, is_5_7 })
     }
 }
 
@@ -64,6 +67,8 @@ pub struct Column {
     pub(super) verbatim: bool,
     /// Legacy character sets such as sjis are converted too.
     pub(super) convert_charsets: bool,
+    /// As in [`Dialect`].
+    pub(super) is_5_7: bool,
 }
 
 impl Column {

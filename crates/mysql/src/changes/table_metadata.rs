@@ -49,6 +49,7 @@ impl Table {
                 words: Vec::new(),
                 verbatim: false,
                 convert_charsets,
+                is_5_7: dialect.is_5_7,
             })
             .collect();
         signs(&mut columns, &metadata);

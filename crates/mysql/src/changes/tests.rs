@@ -39,7 +39,7 @@ fn lines(of: &Transaction, mariadb: bool) -> Result<Vec<String>, Error> {
 }
 
 fn each_line(of: &Transaction, mariadb: bool) -> Result<Vec<Result<String, Error>>, Error> {
-    let dialect = Dialect { checksum: Checksum::Crc32, mariadb };
+    let dialect = Dialect { checksum: Checksum::Crc32, mariadb, is_5_7: false };
     let timestamp = Timestamp::new(7, 1).unwrap();
     let envelope = Envelope::new("token".to_owned(), Lsn::FIRST, timestamp, of);
     let line = |one: Result<Numbered, Error>| {
@@ -80,8 +80,10 @@ fn the_corpus_is_decoded_into_lines() {
 #[test]
 fn tables_of_an_earlier_transaction_give_the_same_changes() {
     for (file, mariadb) in CORPUS {
-        let (one, dialect) =
-            (transaction(&rows_of(file)), Dialect { checksum: Checksum::Crc32, mariadb });
+        let (one, dialect) = (
+            transaction(&rows_of(file)),
+            Dialect { checksum: Checksum::Crc32, mariadb, is_5_7: false },
+        );
         let mut first = Changes::of(&one, dialect).unwrap();
         let expected: Vec<Change> = first.by_ref().map(Result::unwrap).collect();
         let again = Changes::of(&one, dialect).unwrap().with_tables(first.take_tables());

@@ -120,7 +120,7 @@ impl Value {
             245 if column.verbatim => document(column, json::document(bytes)?),
             245 => {
                 let mut text = Vec::with_capacity(2 * bytes.len());
-                json::write_text(bytes, &mut text)?;
+                json::write_text(bytes, column.is_5_7, &mut text)?;
                 document_text(text)
             }
             246 => Value::Text(number::decimal(kind, bytes)?),

@@ -152,7 +152,7 @@ impl Lines {
             tables: readers,
             cursor,
             warnings: Vec::new(),
-            dialect: Dialect { checksum: Checksum::None, mariadb },
+            dialect: Dialect { checksum: Checksum::None, mariadb, is_5_7: false },
             encoder: options.sql.then(|| SqlEncoder::new(special, true)),
             definitions,
         };

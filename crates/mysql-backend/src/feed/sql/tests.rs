@@ -43,7 +43,7 @@ fn encoder(listed: &'static [(&str, &str)]) -> SqlEncoder {
 fn the_corpus_is_encoded() {
     let mut encoded = 0;
     for (file, mariadb) in CORPUS {
-        let dialect = Dialect { checksum: Checksum::Crc32, mariadb };
+        let dialect = Dialect { checksum: Checksum::Crc32, mariadb, is_5_7: false };
         let mut encoder = encoder(&[]);
         for one in rows(file, dialect) {
             // Some were written without names.
@@ -64,7 +64,7 @@ fn the_corpus_is_encoded() {
 #[test]
 fn special_columns_are_asked_for_once_and_compared_by_the_target() {
     let (file, mariadb) = CORPUS[0];
-    let dialect = Dialect { checksum: Checksum::Crc32, mariadb };
+    let dialect = Dialect { checksum: Checksum::Crc32, mariadb, is_5_7: false };
     let rows = rows(file, dialect);
     let of = |one: &Numbered| match &one.change {
         Change::Row(row) => Some(row.table.display()),
@@ -81,7 +81,7 @@ fn special_columns_are_asked_for_once_and_compared_by_the_target() {
 #[test]
 fn a_column_of_an_unknown_kind_has_no_words() {
     let (file, mariadb) = CORPUS[0];
-    let dialect = Dialect { checksum: Checksum::Crc32, mariadb };
+    let dialect = Dialect { checksum: Checksum::Crc32, mariadb, is_5_7: false };
     let named = |one: &Numbered| match &one.change {
         Change::Row(row) => row.table.detail == Detail::Full,
         Change::Statement { .. } => false,
@@ -106,7 +106,7 @@ fn query(text: &str, flags: EventFlags) -> Event {
     Event::new([&header.encode()[..], &body].concat().into()).unwrap()
 }
 
-const MARIADB: Dialect = Dialect { checksum: Checksum::None, mariadb: true };
+const MARIADB: Dialect = Dialect { checksum: Checksum::None, mariadb: true, is_5_7: false };
 
 /// Each statement gets a new feed: after a reconnect the target session still has its temporary tables.
 #[test]

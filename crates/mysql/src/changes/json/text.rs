@@ -8,17 +8,17 @@ use super::{DECIMAL, DEPTH_MAX, Json};
 
 /// Appends the text of a binary document, which may not be UTF-8. `None`, with `out` unchanged, if the document is
 /// malformed.
-pub fn write_text(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
+pub fn write_text(bytes: &[u8], is_5_7: bool, out: &mut Vec<u8>) -> Option<()> {
     let start = out.len();
     let (mut reader, root) = Reader::open(bytes, DEPTH_MAX)?;
-    let written = write_node(&mut reader, root, out);
+    let written = write_node(&mut reader, root, is_5_7, out);
     if written.is_none() {
         out.truncate(start);
     }
     written
 }
 
-fn write_node(reader: &mut Reader, node: Node<'_>, out: &mut Vec<u8>) -> Option<()> {
+fn write_node(reader: &mut Reader, node: Node<'_>, is_5_7: bool, out: &mut Vec<u8>) -> Option<()> {
     match node {
         Node::Literal(name) => out.extend_from_slice(name.as_bytes()),
         Node::Signed(number) => {
@@ -27,7 +27,13 @@ fn write_node(reader: &mut Reader, node: Node<'_>, out: &mut Vec<u8>) -> Option<
         Node::Unsigned(number) => {
             out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
         }
-        Node::Double(number) => write_double(number, out),
+        Node::Double(number) => {
+            write_double(number, out);
+            // That version prints a whole DOUBLE like an integer.
+            if is_5_7 && out.ends_with(b".0") {
+                out.truncate(out.len() - 2);
+            }
+        }
         Node::Text(text) => write_quoted(text, out),
         Node::Typed(code, text) => write_typed(code, &text, out),
         Node::Array(array) => {
@@ -35,7 +41,7 @@ fn write_node(reader: &mut Reader, node: Node<'_>, out: &mut Vec<u8>) -> Option<
             for index in 0..array.count {
                 begin_member(index, None, out);
                 let value = reader.value(&array, index)?;
-                write_node(reader, value, out)?;
+                write_node(reader, value, is_5_7, out)?;
             }
             out.push(b']');
         }
@@ -44,7 +50,7 @@ fn write_node(reader: &mut Reader, node: Node<'_>, out: &mut Vec<u8>) -> Option<
             for index in 0..object.count {
                 begin_member(index, Some(reader.key(&object, index)?), out);
                 let value = reader.value(&object, index)?;
-                write_node(reader, value, out)?;
+                write_node(reader, value, is_5_7, out)?;
             }
             out.push(b'}');
         }
@@ -187,7 +193,7 @@ mod tests {
 
     fn text_of(bytes: &[u8]) -> Option<Vec<u8>> {
         let mut out = b"kept".to_vec();
-        let written = write_text(bytes, &mut out);
+        let written = write_text(bytes, false, &mut out);
         assert!(out.starts_with(b"kept") && (written.is_some() || out.len() == 4));
         written.map(|()| out.split_off(4))
     }
