@@ -53,7 +53,7 @@ pub mod xa_branches;
 
 pub use committed::{Committed, Step};
 pub use definitions::{
-    Answer, Ask, Checker, Comparison, Definitions, Question, Tracked, to_records,
+    Answer, Ask, Checker, Comparison, Definitions, Question, Tracked, add_known_labels, to_records,
 };
 pub use encoder::{Content, Encoder};
 pub use error::Error;

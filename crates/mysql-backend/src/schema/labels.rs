@@ -85,6 +85,26 @@ pub fn restore_labels(table: &mut Table, stored: &[StoredLabel]) {
     }
 }
 
+/// The labels that `table` lacks and `known` has. Their columns must be the same.
+pub fn missing_labels(table: &Table, known: &Table) -> Vec<StoredLabel> {
+    let mut missing = Vec::new();
+    for (column, known) in table.columns.iter().zip(&known.columns) {
+        let Some(details) = &column.labels else { continue };
+        let encoding = Encoding::new(&details.charset);
+        for (position, pair) in labels_of(column).into_iter().zip(labels_of(known)).enumerate() {
+            let bytes = match pair {
+                (Label::Unknown, Label::Text(text)) => encoding.bytes(&text),
+                (Label::Unknown, Label::Bytes(bytes)) => Some(bytes),
+                _ => None,
+            };
+            let stored =
+                |bytes| StoredLabel { column: column.name.clone(), position, bytes: Blob(bytes) };
+            missing.extend(bytes.map(stored));
+        }
+    }
+    missing
+}
+
 /// Whether SELECT may give something else than this printed text. U+FFFD stands for bytes that could not be converted.
 fn may_be_altered(text: &str, charset: &str) -> bool {
     text.contains(char::REPLACEMENT_CHARACTER)

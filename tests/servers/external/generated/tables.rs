@@ -42,7 +42,22 @@ impl Tables {
         if flavor == Flavor::Mysql && client.version < (9, 0) {
             tables.drop_doubtful_labels(client).await?;
         }
+        tables.drop_unlogged_columns(client).await?;
         Ok(tables)
+    }
+
+    /// MariaDB 11.8 leaves virtual columns out of its updates and deletes.
+    async fn drop_unlogged_columns(&self, client: &mut Client) -> Result<()> {
+        if self.flavor == Flavor::Mariadb && client.version >= (11, 8) {
+            let query = format!(
+                "SELECT table_name, column_name FROM information_schema.columns \
+                 WHERE table_schema = '{DATABASE}' AND extra LIKE 'VIRTUAL%' ORDER BY ordinal_position DESC"
+            );
+            for (table, column) in client.conn.query::<(String, String), _>(query).await? {
+                client.ddl(&format!("ALTER TABLE {table} DROP {column}")).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Before version 9, MySQL tells what a `?` in a label stands for only in a row that has it, or in DDL that the feed
@@ -111,7 +126,7 @@ impl Tables {
                 client.ddl(&format!("DROP TABLE {}", table.name)).await?;
             }
         }
-        Ok(())
+        self.drop_unlogged_columns(client).await
     }
 
     fn statement(&mut self, table: &Table, number: u64) -> String {

@@ -8,6 +8,7 @@ mod ahead;
 mod check;
 mod history;
 mod keys;
+mod known_labels;
 mod lookup;
 mod names;
 mod question;
@@ -29,6 +30,7 @@ use wal::{Body, LogReader, Lsn};
 
 pub use self::check::{Checker, Comparison};
 pub(super) use self::history::{has_new_server, scan};
+pub use self::known_labels::add_known_labels;
 pub(super) use self::lookup::CascadingKey;
 use self::lookup::{CascadingKeys, Lookup};
 pub use self::question::{Answer, Question, Scope};

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use plimsoll_mysql_backend::feed::snapshot::export::Export;
-use plimsoll_mysql_backend::feed::{Tracked, to_records};
+use plimsoll_mysql_backend::feed::{Tracked, add_known_labels, to_records};
 use plimsoll_mysql_backend::snapshot::{Contents, Error, Later, Snapshot};
 use plimsoll_mysql_backend::snapshot_position;
 use plimsoll_node::backoff::Backoff;
@@ -158,6 +158,7 @@ impl Recorder {
                 table.changing = later.may_redefine(&table.database, &table.name);
                 table.columns = Vec::new();
             }
+            add_known_labels(log, &mut export);
             Ok((Tracked::new(export.clone()), to_records(export)))
         })
         .await?;
