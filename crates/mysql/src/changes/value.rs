@@ -115,7 +115,10 @@ impl Value {
             242 => vector(bytes)?,
             245 if cell.partial => match before {
                 Some(before) => document(column, json::patch(json::document(before)?, bytes)?),
-                None => Value::Differences(json::differences(bytes)?),
+                None => Value::Differences(
+                    json::differences(bytes)
+                        .filter(|all| all.iter().all(|one| str::from_utf8(&one.path).is_ok()))?,
+                ),
             },
             245 if column.verbatim => document(column, json::document(bytes)?),
             245 => {

@@ -13,7 +13,8 @@ use crate::binlog::reader::Reader;
 pub struct Difference {
     pub op: Operation,
     /// Where: `$.key[7]`.
-    pub path: String,
+    #[serde(serialize_with = "as_text")]
+    pub path: Vec<u8>,
     /// The new value as JSON text; none where one is removed.
     #[serde(flatten, serialize_with = "value_field")]
     pub value: Option<Json>,
@@ -27,6 +28,10 @@ pub enum Operation {
     /// Adds a member, or inserts an element before the one at the path.
     Insert,
     Remove,
+}
+
+fn as_text<S: serde::Serializer>(path: &[u8], to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(str::from_utf8(path).map_err(serde::ser::Error::custom)?)
 }
 
 fn value_field<S: serde::Serializer>(value: &Option<Json>, to: S) -> Result<S::Ok, S::Error> {
@@ -47,9 +52,9 @@ pub fn differences(bytes: &[u8]) -> Option<Vec<Difference>> {
             2 => Operation::Remove,
             _ => return None,
         };
-        let path = str::from_utf8(field(&mut reader)?).ok()?.to_owned();
+        let path = field(&mut reader)?.to_vec();
         // Nested differences could otherwise build a tree that overflows the stack.
-        let depth = DEPTH_MAX.checked_sub(legs(path.as_bytes())?.len())?;
+        let depth = DEPTH_MAX.checked_sub(legs(&path)?.len())?;
         let value = match op {
             Operation::Remove => None,
             _ => Some(within(field(&mut reader)?, depth)?),
@@ -62,7 +67,7 @@ pub fn differences(bytes: &[u8]) -> Option<Vec<Difference>> {
 /// The updated document. `None` if the differences are malformed, or do not fit `json`.
 pub fn patch(mut json: Json, bytes: &[u8]) -> Option<Json> {
     for Difference { op, path, value } in differences(bytes)? {
-        let mut legs = legs(path.as_bytes())?;
+        let mut legs = legs(&path)?;
         if op == Operation::Replace {
             *seek(&mut json, &legs)? = value?;
             continue;
@@ -196,8 +201,12 @@ mod tests {
         let difference = [vec![INSERT], lenenc(path), lenenc(&[12, 1, 0xff])].concat();
         let member = (b"\"\\\n\0.[\xed\xb8\x80".to_vec(), Json::Text(vec![0xff]));
         assert_eq!(patch(Json::Object(Vec::new()), &difference), Some(Json::Object(vec![member])));
+        let difference = [vec![INSERT], lenenc(b"$.a"), lenenc(&[12, 1, 0xff])].concat();
         let shown = serde_json::to_value(differences(&difference).unwrap()).unwrap();
-        assert_eq!(shown[0]["value"], serde_json::json!({"base64": "Iv8i", "charset": "utf8mb4"}));
+        assert_eq!(
+            shown,
+            serde_json::json!([{"op": "insert", "path": "$.a", "value_base64": "Iv8i"}])
+        );
     }
 
     /// Each difference puts 60 levels into the innermost array of the one before.
