@@ -92,6 +92,8 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
     let mut state = StateDir::open(&path)?;
     (state.keeps_passwords, state.has_narrowed_filter) = (script.is_some(), is_narrowed);
     let verb = if state.is_new() { "following" } else { "resuming" };
+    // The changes after a first snapshot need them too.
+    let needs_definitions = starts_now || state.is_new();
     let configs = state.configure(&source, None)?;
     let flushed = args.flushed.clone();
     let past_gap = format!("delete {}, and pass --snapshot", state.path.display());
@@ -102,9 +104,9 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
             return Ok(());
         };
         let mut is_ready = status.commit_lsn.is_some();
-        if let Some((_, args)) = feed.as_mut().filter(|_| is_ready && starts_now) {
+        if let Some((_, args)) = feed.as_mut().filter(|_| is_ready && needs_definitions) {
             match first_position(&log) {
-                Ok(Some(start)) => args.from_if_new = Some(start),
+                Ok(Some(start)) => args.from_if_new = starts_now.then_some(start),
                 _ if Instant::now() < waits_until => is_ready = false,
                 found => note(format!(
                     "warning: the table definitions are not known yet ({}). If this feed stops at DDL, start anew with --snapshot",

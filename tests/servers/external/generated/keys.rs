@@ -58,12 +58,19 @@ pub struct Keys {
     root: String,
     /// For new names.
     counter: usize,
+    is_5_7: bool,
 }
 
 impl Keys {
     pub async fn create(client: &mut Client, choices: Choices) -> Result<Keys> {
         let tables = std::array::from_fn(|level| format!("k{level}"));
-        let mut keys = Keys { choices, tables, root: "root".to_owned(), counter: 0 };
+        let mut keys = Keys {
+            choices,
+            tables,
+            root: "root".to_owned(),
+            counter: 0,
+            is_5_7: client.version < (8, 0),
+        };
         for table in TABLES {
             ensure!(client.ddl(&keys.fill(&format!("CREATE TABLE {table}"))).await?);
         }
@@ -88,6 +95,12 @@ impl Keys {
     fn add(&mut self, key: usize) -> String {
         let (table, columns) = KEYS[key];
         let (delete, update) = (self.choices.one_of(&ACTIONS), self.choices.one_of(&ACTIONS));
+        // MySQL 5.7 breaks its own keys: a cascade can skip a row in which it has just set a self-reference to NULL.
+        let delete = if self.is_5_7 && columns.contains(table) && delete == "SET NULL" {
+            "CASCADE"
+        } else {
+            delete
+        };
         self.fill(&format!(
             "ALTER TABLE {table} ADD CONSTRAINT key{key} FOREIGN KEY {columns} ON DELETE {delete} ON UPDATE {update}"
         ))

@@ -46,12 +46,12 @@ impl Tables {
         Ok(tables)
     }
 
-    /// MariaDB 11.8 leaves virtual columns out of its updates and deletes.
+    /// MariaDB 11.8 leaves generated columns out of its updates and deletes.
     async fn drop_unlogged_columns(&self, client: &mut Client) -> Result<()> {
         if self.flavor == Flavor::Mariadb && client.version >= (11, 8) {
             let query = format!(
                 "SELECT table_name, column_name FROM information_schema.columns \
-                 WHERE table_schema = '{DATABASE}' AND extra LIKE 'VIRTUAL%' ORDER BY ordinal_position DESC"
+                 WHERE table_schema = '{DATABASE}' AND extra LIKE '%GENERATED%' ORDER BY ordinal_position DESC"
             );
             for (table, column) in client.conn.query::<(String, String), _>(query).await? {
                 client.ddl(&format!("ALTER TABLE {table} DROP {column}")).await?;
