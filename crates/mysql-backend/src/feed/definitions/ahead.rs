@@ -42,6 +42,8 @@ struct Found {
     tables: HashMap<(String, String), Vec<(Lsn, Later)>>,
     /// Where each was dropped.
     databases: HashMap<String, Vec<Lsn>>,
+    /// Each ALTER DATABASE.
+    defaults: Vec<Lsn>,
     gaps: Vec<Lsn>,
     new_servers: Vec<Lsn>,
     /// The databases and tables that were dropped or took part in a rename, as they were spelled.
@@ -58,6 +60,7 @@ fn folded(database: &str, table: &str) -> (String, String) {
 
 impl Found {
     fn note(&mut self, lsn: Lsn, ddl: &Ddl, text: &str) {
+        self.defaults.extend((ddl.kind == "alter_database").then_some(lsn));
         if ddl.effect == Effect::Drop || ddl.moves_rows() {
             self.dropped.extend(ddl.tables.iter().map(|it| (it.0.clone(), Some(it.1.clone()))));
         }
@@ -166,6 +169,11 @@ impl Ahead {
             all.filter(|(lsn, _)| *lsn > self.position && *lsn <= through).collect();
         all.sort_by_key(|(lsn, _)| *lsn);
         all
+    }
+
+    /// The scanned records after the position that may change a database's character set.
+    pub fn defaults(&self) -> impl Iterator<Item = Lsn> {
+        self.found.defaults.iter().copied().filter(|lsn| *lsn > self.position)
     }
 
     /// Whether the column, or else the whole table, stays as it is up to `through`. False if that is unknown.

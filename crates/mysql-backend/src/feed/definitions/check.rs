@@ -263,7 +263,12 @@ impl Checker {
         }
         let context = Context { is_ahead: false, ..context.clone() };
         let mut alone = Schema { context, tables: [(name.clone(), followed.clone())].into() };
+        let mut defaults = self.ahead.defaults().peekable();
         for (lsn, change) in self.ahead.changes(name, through) {
+            // `CHARACTER SET DEFAULT` means that of the database.
+            while let Some(earlier) = defaults.next_if(|earlier| *earlier < lsn) {
+                self.follow(&mut alone, earlier);
+            }
             let is_followed = matches!(change, Later::Altered(_)) && self.follow(&mut alone, lsn);
             let next =
                 alone.tables.get(name).filter(|it| is_followed && !it.doubts(Doubt::Columns));
