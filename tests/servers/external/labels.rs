@@ -14,7 +14,7 @@ const VOTES: &str = "CREATE DATABASE shop CHARACTER SET utf8mb4; CREATE TABLE sh
     s SET('a', 'b', 'c', 'd', 'e', 'f', 'g', 'h', 'i?', '👍') CHARSET utf16) CHARSET latin1";
 
 /// What follows `CREATE TABLE t (id INT PRIMARY KEY`, and a value for the column `v`.
-const LATE: [(&str, &str); 8] = [
+const LATE: [(&str, &str); 9] = [
     (", v ENUM('klein', 'groß')) CHARSET utf8; ALTER TABLE t CONVERT TO CHARSET utf8mb4", "2"),
     (", v ENUM('klein', 'groß')); ALTER TABLE t CONVERT TO CHARSET latin1", "2"),
     (", v SET('👍', '👎', 'a?') COLLATE utf8mb4_bin)", "6"),
@@ -23,6 +23,7 @@ const LATE: [(&str, &str); 8] = [
     ("); SET NAMES latin1; ALTER TABLE t ADD v ENUM('é')", "1"),
     (", v ENUM('Ж', 'a') CHARSET latin1)", "1"),
     (", v ENUM('é表', 'a') CHARSET cp932)", "1"),
+    ("); ALTER TABLE t CONVERT TO CHARSET cp1251, ADD v TINYTEXT CHARSET utf16", "'ж'"),
 ];
 /// MySQL 8 refuses it.
 const COLLATE_DEFAULT: (&str, &str) =

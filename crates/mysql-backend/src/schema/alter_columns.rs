@@ -177,7 +177,8 @@ pub fn convert(table: &mut Table, sources: &[Source], to: &Collated) {
             Kind::Text { charset, .. } => Some(charset),
             _ => column.labels.as_ref().map(|labels| &labels.charset),
         };
-        // The flavors differ on a column that names another character set in the same statement.
+        // A column that names another character set in the same statement is converted too. Its length differs by
+        // flavor, and its labels are not known.
         let names_other =
             source.clause.is_some() && own.is_some_and(|own| *own != to.charset && own != "binary");
         let is_certain = match column.kind {
@@ -190,7 +191,8 @@ pub fn convert(table: &mut Table, sources: &[Source], to: &Collated) {
             _ => true,
         };
         if !is_certain || to.charset == "binary" || to.charset.is_empty() {
-            let is_unknown = names_other || to.charset.is_empty();
+            let is_unknown =
+                names_other && !matches!(column.kind, Kind::Text { .. }) || to.charset.is_empty();
             let doubt = if is_unknown { Doubt::Columns } else { Doubt::Rows };
             doubts.push((
                 doubt,

@@ -179,8 +179,9 @@ fn without_garbled_labels(mut statement: String, table: &Table) -> String {
     statement
 }
 
-/// Bytes that become text can be invalid in their character set, and SELECT does not show those.
+/// Bytes that become text can be invalid in their character set, and SELECT does not show those. Nor does it show the
+/// bits without a label that a JSON number can leave in a SET.
 fn is_convertible(kind: Kind) -> bool {
     use Kind::*;
-    !matches!(kind, Bytes(..) | Bit | Geometry | Vector | Uuid | Inet(_))
+    !matches!(kind, Bytes(..) | Json | Bit | Geometry | Vector | Uuid | Inet(_))
 }
