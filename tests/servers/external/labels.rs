@@ -28,6 +28,9 @@ const LATE: [(&str, &str); 9] = [
 /// MySQL 8 refuses it.
 const COLLATE_DEFAULT: (&str, &str) =
     (") CHARSET latin1; ALTER TABLE t COLLATE = DEFAULT; ALTER TABLE t ADD v CHAR(9)", "'Zürich'");
+/// MySQL 8 refuses it, and the others differ.
+const TWO_CHARSETS: (&str, &str) =
+    ("); ALTER TABLE t CHARSET latin1, CONVERT TO CHARSET utf16; ALTER TABLE t ADD v TEXT", "'ü'");
 const MARIADB: [(&str, &str); 3] = [
     (
         ") WITH SYSTEM VERSIONING; SET system_versioning_alter_history = KEEP; ALTER TABLE t ADD v CHAR(1)",
@@ -77,7 +80,8 @@ async fn labels_and_late_ddl_give_what_select_does(kind: Kind) -> Result<()> {
 async fn late_ddl_is_followed(server: &Server, tail: &mut Job) -> Result<()> {
     tail.stop(Signal::Interrupt).await?;
     let mut cases = LATE.to_vec();
-    cases.extend((server.kind != Kind::Mysql).then_some(COLLATE_DEFAULT));
+    cases
+        .extend([COLLATE_DEFAULT, TWO_CHARSETS].into_iter().filter(|_| server.kind != Kind::Mysql));
     cases.extend(MARIADB.into_iter().filter(|_| server.kind == Kind::Mariadb));
     let mut expected = Vec::new();
     for (id, (ddl, value)) in (100_u64..).zip(cases) {

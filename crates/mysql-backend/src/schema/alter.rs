@@ -217,9 +217,14 @@ fn charsets(
         collation::of_options(session, options, &current, &database)
     });
     if converted.as_ref().zip(default.as_ref()).is_some_and(|(a, b)| a.charset != b.charset) {
-        // MariaDB converts to the one and keeps the other. MySQL 8 refuses, and in 5.7 the order matters.
-        let doubt = if session.mariadb { Doubt::Rows } else { Doubt::Columns };
+        // MariaDB converts to the one and keeps the other. MySQL 8 refuses. MySQL 5.7 takes two names only if
+        // CONVERT TO comes last, and that then sets both.
+        let is_certain = session.mariadb || !options.iter().any(collation::Clause::is_default);
+        let doubt = if is_certain { Doubt::Rows } else { Doubt::Columns };
         table.make_stale(doubt, "the statement names two character sets");
+        if !session.mariadb {
+            return (converted, None);
+        }
     }
     (converted, default)
 }

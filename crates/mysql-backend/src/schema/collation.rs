@@ -13,6 +13,12 @@ pub enum Clause {
     Collate(String),
 }
 
+impl Clause {
+    pub fn is_default(&self) -> bool {
+        matches!(self, Clause::Charset(name) | Clause::Collate(name) if name == DEFAULT)
+    }
+}
+
 impl Collated {
     /// `charset` with the collation of this name, or else with its default one.
     pub fn new(session: &Session, charset: &str, collation: Option<&str>) -> Collated {

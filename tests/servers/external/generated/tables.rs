@@ -34,7 +34,12 @@ impl Tables {
         // It is the one that most tables have, and few others have emoji.
         let usual = charsets.iter().find(|one| one.name == "utf8mb4").context("no utf8mb4")?;
         charsets.extend(vec![usual.clone(); 12]);
-        let (ddl, kinds) = (Random::new(choices.pick(0..u64::MAX)), kinds(flavor, client.version));
+        let (ddl, mut kinds) =
+            (Random::new(choices.pick(0..u64::MAX)), kinds(flavor, client.version));
+        // MariaDB 11.8 leaves generated columns out of its updates and deletes.
+        if flavor == Flavor::Mariadb && client.version >= (11, 8) {
+            kinds.retain(|kind| !matches!(kind, Kind::Generated(_)));
+        }
         let mut tables = Tables { choices, ddl, flavor, kinds, charsets, counter: 0 };
         for _ in 0..TABLES {
             tables.add(client).await?;
@@ -42,22 +47,7 @@ impl Tables {
         if flavor == Flavor::Mysql && client.version < (9, 0) {
             tables.drop_doubtful_labels(client).await?;
         }
-        tables.drop_unlogged_columns(client).await?;
         Ok(tables)
-    }
-
-    /// MariaDB 11.8 leaves generated columns out of its updates and deletes.
-    async fn drop_unlogged_columns(&self, client: &mut Client) -> Result<()> {
-        if self.flavor == Flavor::Mariadb && client.version >= (11, 8) {
-            let query = format!(
-                "SELECT table_name, column_name FROM information_schema.columns \
-                 WHERE table_schema = '{DATABASE}' AND extra LIKE '%GENERATED%' ORDER BY ordinal_position DESC"
-            );
-            for (table, column) in client.conn.query::<(String, String), _>(query).await? {
-                client.ddl(&format!("ALTER TABLE {table} DROP {column}")).await?;
-            }
-        }
-        Ok(())
     }
 
     /// Before version 9, MySQL tells what a `?` in a label stands for only in a row that has it, or in DDL that the feed
@@ -126,7 +116,7 @@ impl Tables {
                 client.ddl(&format!("DROP TABLE {}", table.name)).await?;
             }
         }
-        self.drop_unlogged_columns(client).await
+        Ok(())
     }
 
     fn statement(&mut self, table: &Table, number: u64) -> String {
