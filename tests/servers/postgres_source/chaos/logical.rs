@@ -4,9 +4,10 @@ use std::fmt;
 
 use super::clients::{Clients, LEDGER};
 use crate::servers::postgres_source::subscriber::{Subscriber, is_copied};
-use crate::support::Result;
-use crate::support::postgres::rows;
+use crate::support::operator::SOON;
+use crate::support::postgres::{expect, rows};
 use crate::support::postgres_source::Cluster;
+use crate::support::{Result, wait};
 
 const SUMMARY: &str = "SELECT count(*), sum(id) FROM ledger";
 
@@ -93,7 +94,12 @@ impl Logical {
         if self.major == 16 {
             return Ok(());
         }
-        let summary = rows(&cluster.primary().await?, SUMMARY).await?;
-        self.subscriber.shows(SUMMARY, &[&summary.concat()]).await
+        // The commit of a client that was just stopped may still be under way.
+        let primary = cluster.primary().await?;
+        wait::until("the subscriber equals the primary", SOON, async || {
+            let summary = rows(&primary, SUMMARY).await?;
+            expect(&self.subscriber.client, SUMMARY, &[&summary.concat()]).await
+        })
+        .await
     }
 }
