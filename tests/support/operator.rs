@@ -29,7 +29,13 @@ pub async fn subcommand(play: &Playground, arguments: &[&str]) -> Result<String>
 pub async fn switchover(play: &Playground, to: &str) -> Result<String> {
     wait::until(&format!("{to} can be promoted"), SOON, async || {
         match subcommand(play, &["switchover", "--to", to]).await {
-            Err(error) if error.to_string().contains("cannot be promoted now") => Err(error),
+            Err(error)
+                if ["cannot be promoted now", "records to apply; try again"]
+                    .iter()
+                    .any(|words| error.to_string().contains(words)) =>
+            {
+                Err(error)
+            }
             outcome => Ok(outcome),
         }
     })
