@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use plimsoll_mysql::changes::Label;
-
 use super::{
     Cause, Change, Doubt, ForeignKey, Kind, Origin, Outcome, Partitioning, Schema, Table,
-    TableName, is_system_database, keys, labels_of,
+    TableName, has_unknown_labels, is_system_database, keys,
 };
 
 pub struct Edit<'a> {
@@ -191,7 +189,7 @@ impl<'a> Edit<'a> {
             self.changes.iter().filter_map(|change| change.after.as_ref()).any(|table| {
                 table.partitions.as_ref().is_some_and(Partitioning::is_imprecise)
                     || table.foreign_keys.iter().any(|key| key.unchecked)
-                    || table.columns.iter().any(|it| labels_of(it).contains(&Label::Unknown))
+                    || has_unknown_labels(table)
             });
         Outcome { changes: self.changes, incomplete: self.incomplete, imprecise }
     }

@@ -50,6 +50,10 @@ pub fn labels_of(column: &Column) -> Vec<Label> {
     texts.iter().enumerate().map(label).collect()
 }
 
+pub fn has_unknown_labels(table: &Table) -> bool {
+    table.columns.iter().any(|column| labels_of(column).contains(&Label::Unknown))
+}
+
 fn set(column: &mut Column, at: usize, label: Label) {
     let (Kind::Enum(texts) | Kind::Set(texts)) = &mut column.kind else { return };
     let (Some(text), Some(details)) = (texts.get_mut(at), &mut column.labels) else { return };

@@ -35,7 +35,7 @@ mod temporal;
 mod tests;
 
 pub use export::{Export, ExportedTable, context_of, from_record, is_record, table_of, to_record};
-pub use labels::{StoredLabel, labels_of, missing_labels, restore_labels};
+pub use labels::{StoredLabel, has_unknown_labels, labels_of, missing_labels, restore_labels};
 pub use misleading::Misleading;
 pub use model::{
     Action, Cause, Column, ColumnDefault, Context, DateFunction, Doubt, ForeignKey, Generated,

@@ -92,7 +92,7 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
     let mut state = StateDir::open(&path)?;
     (state.keeps_passwords, state.has_narrowed_filter) = (script.is_some(), is_narrowed);
     let verb = if state.is_new() { "following" } else { "resuming" };
-    // The changes after a first snapshot need them too.
+    // DDL right after a first snapshot can be followed only from definitions that were recorded before it.
     let needs_definitions = starts_now || state.is_new();
     let configs = state.configure(&source, None)?;
     let flushed = args.flushed.clone();

@@ -2,13 +2,12 @@
 //!
 //! Before version 9, MySQL shows some labels only in rows. Earlier DDL or earlier rows may have shown more of them.
 
-use plimsoll_mysql::changes::Label;
 use wal::LogReader;
 
 use super::check::is_same;
 use super::tracked::Tracked;
 use crate::feed::monitor::Monitor;
-use crate::schema::{self, Column, Export, labels_of};
+use crate::schema::{self, Export};
 
 /// Adds the labels that the log knows at the export's position to the tables that lack them.
 pub fn add_known_labels(log: &LogReader, export: &mut Export) {
@@ -17,8 +16,7 @@ pub fn add_known_labels(log: &LogReader, export: &mut Export) {
         export.tables.iter_mut().filter(|it| !it.changing && it.definition.0.contains(&b'?'))
     {
         let table = schema::table_of(&context, exported);
-        if !table.columns.iter().any(|column: &Column| labels_of(column).contains(&Label::Unknown))
-        {
+        if !schema::has_unknown_labels(&table) {
             continue;
         }
         let tracked = tracked.get_or_insert_with(|| Tracked::before(log, lsn, &Monitor::default()));

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use plimsoll_mysql::binlog::Event;
-use plimsoll_mysql::changes::Label;
 use plimsoll_mysql::changes::statement::unicode_session;
 use plimsoll_mysql::lexer::Lexer;
 use plimsoll_mysql::sql::{Cursor, words};
@@ -21,7 +20,7 @@ use crate::feed::xa::dialect_at;
 use crate::gtids::lookup::back;
 use crate::schema::{
     self, Context, Doubt, Export, ExportedTable, ForeignKey, Schema, Table, TableName,
-    is_system_database, labels_of,
+    has_unknown_labels, is_system_database,
 };
 
 /// The search goes back in steps that double from this many records.
@@ -60,8 +59,7 @@ fn may_cascade(table: &ExportedTable) -> bool {
 
 /// Whether reading it from the server would tell a feed more.
 fn is_doubtful(table: &Table) -> bool {
-    table.doubts(Doubt::Keys)
-        || table.columns.iter().any(|column| labels_of(column).contains(&Label::Unknown))
+    table.doubts(Doubt::Keys) || has_unknown_labels(table)
 }
 
 fn rewrites_values(change: &schema::Change) -> bool {
