@@ -5,6 +5,8 @@ use super::decode_legacy;
 use super::label::Label;
 use crate::binlog::{Checksum, ColumnType, FormatDescription, TableMap};
 use crate::charset::Charset;
+use crate::flavor::Flavor;
+use crate::server::version::is_mysql_5_7;
 
 /// The parts of a format description that decoding the following events depends on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,7 +22,8 @@ impl Dialect {
     pub fn of(event: &[u8]) -> Result<Dialect, Error> {
         let format = FormatDescription::decode(event)?;
         let mariadb = format.server_version.contains("MariaDB");
-        let is_5_7 = !mariadb && format.server_version.starts_with("5.");
+        let flavor = if mariadb { Flavor::Mariadb } else { Flavor::Mysql };
+        let is_5_7 = is_mysql_5_7(flavor, &format.server_version);
         Ok(Dialect { checksum: format.checksum, mariadb, is_5_7 })
     }
 }

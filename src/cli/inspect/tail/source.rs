@@ -109,7 +109,7 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
                 Ok(Some(start)) => args.from_if_new = starts_now.then_some(start),
                 _ if Instant::now() < waits_until => is_ready = false,
                 found => note(format!(
-                    "warning: the table definitions are not known yet ({}). If this feed stops at DDL, start anew with --snapshot",
+                    "warning: the table definitions are not known yet ({}). If this feed stops at DDL, delete its state directory, and start it with --snapshot while no DDL runs",
                     found.err().map_or("they keep changing".to_owned(), |error| error.to_string())
                 )),
             }
