@@ -1,12 +1,15 @@
 //! Values that only a table's definition explains, compared with SELECT.
 
+use plimsoll_mysql_backend::schema::is_record;
+
 use super::commands::has;
 use super::job::Job;
 use super::server::{Kind, Server};
+use crate::support::operator::SOON;
 use crate::support::postgres::{Role, Standalone, rows};
-use crate::support::{Context, Result, Signal, ensure};
+use crate::support::{Context, Result, Signal, ensure, wait};
 
-super::on_each_kind!(labels_and_late_ddl_give_what_select_does);
+super::on_each_kind!(labels_and_late_ddl_give_what_select_does, definitions_hold_across_restarts);
 
 /// SHOW CREATE TABLE prints each of these labels with `?`.
 const VOTES: &str = "CREATE DATABASE shop CHARACTER SET utf8mb4; CREATE TABLE shop.votes (id INT PRIMARY KEY, \
@@ -97,6 +100,57 @@ async fn late_ddl_is_followed(server: &Server, tail: &mut Job) -> Result<()> {
         let fed = printed(tail, id, "v").await.context(ddl)?;
         ensure!(fed == selected, "{ddl}: the feed has {fed} for {selected}");
     }
+    Ok(())
+}
+
+/// DDL right after the first snapshot, a label that only DDL has shown, and a default that changes while the feed lags.
+async fn definitions_hold_across_restarts(kind: Kind) -> Result<()> {
+    let server = Server::start(kind, 1, "").await?;
+    server
+        .run("CREATE DATABASE shop CHARSET latin1; USE shop; CREATE TABLE gone (id INT PRIMARY KEY, v JSON); \
+              INSERT INTO gone VALUES (1, '1')")
+        .await?;
+    let mut tail = Job::tail("reader", server.port, "--snapshot")?;
+    tail.prints(1).await?;
+    plimsoll_driver::send(tail.running()?, Signal::Stop)?;
+    server.run("INSERT INTO shop.gone VALUES (2, JSON_ARRAY(3e0))").await?;
+    let selected = server.rows("SELECT v FROM shop.gone WHERE id = 2").await?.concat();
+    server
+        .run("USE shop; DROP TABLE gone; \
+              CREATE TABLE t (id INT PRIMARY KEY, v ENUM('👍', '👎') CHARSET utf8mb4 COLLATE utf8mb4_bin)")
+        .await?;
+    plimsoll_driver::send(tail.running()?, Signal::Continue)?;
+    let fed = printed(&tail, 2, "v").await?;
+    ensure!(fed == selected, "the feed has {fed} for {selected}");
+
+    // A start reads the definitions again, and no row has the second label yet.
+    tail.stop(Signal::Interrupt).await?;
+    let log = tail.state()?.join("agent/log");
+    let recorded = || -> Result<usize> {
+        let log = wal::LogReader::open(&log)?;
+        let (mut cursor, mut count) = (log.cursor(log.first_lsn().context("no record")?)?, 0);
+        while let Some(frame) = cursor.next_frame(log.written().context("no record")?.lsn)? {
+            count += frame.records()?.iter().filter(|record| is_record(&record.body)).count();
+        }
+        Ok(count)
+    };
+    let before = recorded()?;
+    tail.start()?;
+    wait::until("the definitions are read again", SOON, async || {
+        ensure!(recorded()? > before, "not yet");
+        Ok(())
+    })
+    .await?;
+    server.run("INSERT INTO shop.t VALUES (3, 1)").await?;
+    tail.prints(3).await?;
+    tail.stop(Signal::Interrupt).await?;
+    server.run("INSERT INTO shop.t VALUES (4, 2); DELETE FROM shop.t").await?;
+    // MySQL 8 has no CHARACTER SET DEFAULT.
+    if kind != Kind::Mysql {
+        server.run("ALTER DATABASE shop CHARSET cp1251; ALTER TABLE shop.t CHARSET = DEFAULT, ADD w CHAR(1)").await?;
+    }
+    tail.start()?;
+    ensure!(printed(&tail, 4, "v").await? == "👎", "a label is wrong");
     Ok(())
 }
 
