@@ -19,6 +19,7 @@ on_both_flavors! {
     #[long_on_mysql] every_snapshot_is_a_state_of_the_source,
     #[long_on_mysql] failed_runs_are_repeated,
 }
+on_one_flavor! { read_views, Mariadb, no_run_commits_while_a_read_view_may_be_opening }
 on_one_flavor! { load, Mariadb, #[long] status_warns_while_a_replica_can_barely_keep_up }
 
 const ORDERS: [&str; 6] = [
@@ -145,6 +146,31 @@ async fn failed_runs_are_repeated(flavor: Flavor) -> Result<()> {
     Box::pin(a_local_lock_is_named(&play)).await.context("a local lock")?;
     Box::pin(a_further_session_is_killed(&play)).await.context("KILL")?;
     ensure!(!play.words("s2-agent").contains("the applier has stopped"));
+    play.end().await
+}
+
+/// MariaDB can show a reader the later of two commits without the earlier, if both fall into the opening of its view.
+async fn no_run_commits_while_a_read_view_may_be_opening(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_parallel(flavor, &["--replicas=1", "--witnesses=1"]).await?;
+    let replica = play.server("s2")?;
+    sql::run(&play.source()?, &ORDERS).await?;
+    compare::caught_up(&play).await?;
+    // A statement that goes on, and whose state does not say why.
+    let (mut holder, mut reader) = (sql::connect(&replica).await?, sql::connect(&replica).await?);
+    let lock = "SELECT n FROM shop.total WHERE id = 2 FOR UPDATE";
+    holder.query_drop(format!("BEGIN; {lock}")).await?;
+    reader.query_drop("SET innodb_lock_wait_timeout = 600").await?;
+    let reading = tokio::spawn(async move { reader.query_drop(lock).await });
+    apply(&play, &[orders(0..24)]).await?;
+    compare::caught_up(&play).await?;
+    let [committed, repeated] = runs(&replica).await?;
+    ensure!(committed == 0 && repeated > 0, "{committed} runs committed, {repeated} repeated");
+
+    holder.disconnect().await?;
+    reading.await??;
+    apply(&play, &[orders(24..48)]).await?;
+    compare::all_equal(&play).await?;
+    ensure!(runs(&replica).await?[0] > 0, "no run commits without a reader");
     play.end().await
 }
 

@@ -36,6 +36,13 @@ pub fn is_held_by(main_session: u32) -> String {
     format!("IS_USED_LOCK('plimsoll.applier')={main_session}")
 }
 
+/// SQL for the ids of the applier's sessions, with commas between.
+pub fn holders() -> String {
+    let further =
+        (0..SESSIONS_MAX).map(|number| format!(",IS_USED_LOCK('plimsoll.applier.{number}')"));
+    format!("CONCAT_WS(',',IS_USED_LOCK('plimsoll.applier'){})", further.collect::<String>())
+}
+
 /// Kills the sessions that hold the locks `PREFIX.0` and so on. Returns those locks' quoted names.
 pub(crate) async fn kill_holders(
     session: &mut Session,

@@ -3,6 +3,7 @@
 //! Each run is one server transaction with the checkpoint, and runs commit in log order (I8, I12). `session` executes one,
 //! and `tuner` chooses how many are under way. `runs`, beside this folder, connects them to the main session.
 
+mod read_views;
 mod session;
 mod tuner;
 

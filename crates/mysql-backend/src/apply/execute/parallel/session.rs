@@ -7,6 +7,7 @@ use plimsoll_node::config::ServerConfig;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use super::read_views;
 use crate::apply::plan::{packet, single_byte};
 use crate::apply::position::lock;
 use crate::apply::sql::context;
@@ -136,6 +137,9 @@ impl FurtherSession {
                 return Err(Error::CheckpointLost);
             }
             own.clear();
+        }
+        if self.session.flavor() == Flavor::Mariadb && !read_views::wait(&mut self.session).await? {
+            return Ok(false);
         }
         // The next run queues on the checkpoint's row, so that both commits can share a flush.
         turns.send_modify(|turns| turns.sealed = run);
