@@ -143,10 +143,13 @@ async fn a_killed_client_is_gone_on_behind(flavor: Flavor) -> Result<()> {
     })
     .await?;
     pipe.kill().await?;
+    // One run may apply all that there is, so the writes go on until enough runs were fed.
+    let (enough, is_enough) = tokio::sync::watch::channel(false);
     let writing = tokio::spawn({
         let source = source.clone();
         async move {
-            for id in (0..300).step_by(2) {
+            for id in (0..).step_by(2).take_while(|id| *id < 300 || !*is_enough.borrow()) {
+                tokio::time::sleep(Duration::from_millis(if id < 300 { 0 } else { 50 })).await;
                 let insert = format!("INSERT INTO k.t VALUES ({id}, 0), ({}, 0)", id + 1);
                 let update = format!("UPDATE k.t SET v = v + 1 WHERE id = {id}");
                 sql::run(&source, &[&insert, &update]).await?;
@@ -181,6 +184,7 @@ async fn a_killed_client_is_gone_on_behind(flavor: Flavor) -> Result<()> {
         })
         .await?;
         fed += usize::from(noted(&target).await?.is_some_and(|(now, _)| now > lsn));
+        enough.send_replace(fed >= 2);
         runs += 1;
         ensure!(runs < RUNS_MAX, "{runs} runs, {fed} of them were fed");
     }
