@@ -70,7 +70,7 @@ impl<S: Source> EpochContext<'_, S> {
         bodies: Vec<Body>,
         mut transactions: u64,
     ) -> Result<Lsn, Error> {
-        let timestamps = self.close(bodies.len()).await?;
+        let timestamps = self.next_timestamps(bodies.len()).await?;
         // Before they can be acknowledged: routers are sent their GTIDs at that moment.
         self.parts.freshness.names.add(timestamps::named(&bodies, &timestamps, self.last_shipped));
         self.window.expect_readers(self.parts.shared.readers.expected());

@@ -29,7 +29,7 @@ impl<S: Source> EpochContext<'_, S> {
 
     /// Takes timestamps for the next `count` records. The first of them answers the routers that wait for a closed
     /// timestamp, once its record is committed: a deposed shipper's timestamp may lie below its successor's commits (I11).
-    pub(super) async fn close(&mut self, count: usize) -> Result<Vec<Timestamp>, Error> {
+    pub(super) async fn next_timestamps(&mut self, count: usize) -> Result<Vec<Timestamp>, Error> {
         let timestamps = self.take_timestamps(count).await?;
         let routers = self.parts.freshness.closings.take();
         if let Some(&timestamp) = timestamps.first().filter(|_| !routers.is_empty()) {

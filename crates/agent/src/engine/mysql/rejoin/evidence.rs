@@ -31,7 +31,7 @@ pub enum Evidence {
     /// Clients were disconnected when the server had committed `before`. It then committed up to
     /// `after`; `None` if it hung and was left to `on_fenced`.
     Fenced { before: Committed, after: Option<Committed> },
-    /// An operator has decided to remove the tail that ends here.
+    /// An operator or an automatic repair has decided to remove the tail that ends here, even if clients received OK.
     Approved { up_to: BinlogPosition },
 }
 

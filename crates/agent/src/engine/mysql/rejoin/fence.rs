@@ -1,5 +1,7 @@
 //! Disconnects the clients of a deposed source and makes it read-only, without telling any of them OK.
 //!
+//! That source's own agent does it. It is not the quorum's fence of an epoch (`ship::fence`).
+//!
 //! A COMMIT that waits for an ACK is in the binlog and cannot be rolled back. It can only be released, and
 //! one release frees its whole commit group. So every socket is closed before anything is released:
 //!

@@ -1,8 +1,9 @@
 //! Makes a former source a replica again (I8, I20).
 //!
 //! `fence` disconnects its clients, or after a switchover the `privileged` ones, and `demote` compares its binlog with the log. `undo` removes extra
-//! transactions if the `evidence` shows that no client received OK for them; otherwise they wait for an
-//! operator in `held_tail`, or after an automatic repair in `saved_tail`.
+//! transactions if the `evidence` shows that no client received OK for them; otherwise the rejoin fails with
+//! `FORMER_AHEAD`, and they wait in `held_tail`. Then an operator decides, or an automatic repair keeps them in
+//! `saved_tail` and approves the undo or requests a seed.
 //! `discarded` remembers their GTIDs, and which of the `binlog_readers` may hold them.
 
 pub(crate) mod after_power_loss;

@@ -3,6 +3,8 @@
 //! On a diverged replica the applier stops with `REPLICA_DIFFERS`, and `role` calls [`run`]. [`replica`] backs up the
 //! binlog and stores a seed request, which makes `role` run `seed::supervise`. The seed compares the tables with a
 //! snapshot of the source and copies what differs. Then `role` starts a new applier. `repair_limit` caps the attempts.
+//!
+//! A former source comes here when its rejoin fails: see [`source_with_tail`] and [`outdated_source`].
 
 use std::time::Duration;
 
@@ -166,7 +168,7 @@ async fn step(parts: &MysqlParts, server: &AgentServer, code: Code) -> anyhow::R
     let next = async {
         ensure!(server::release_mark(&mut session).await?.is_none(), "the server was released");
         match code {
-            Code::FORMER_AHEAD => former_source(parts, server, &mut session).await,
+            Code::FORMER_AHEAD => source_with_tail(parts, server, &mut session).await,
             Code::FORMER_SOURCE | Code::LOST_ITS_TAIL => {
                 outdated_source(parts, server, &mut session).await
             }
@@ -232,7 +234,7 @@ async fn outdated_source(
 }
 
 /// A former source with transactions that the log lacks: approves their undo if that is possible, or requests a seed.
-async fn former_source(
+async fn source_with_tail(
     parts: &MysqlParts,
     server: &AgentServer,
     session: &mut Session,
@@ -249,6 +251,7 @@ async fn former_source(
     let backup =
         BinlogBackup::plan(rejoin, (server, session), &format!("of-epoch-{epoch}"), &summary.from)
             .await?;
+    // Without doubt, the tail is held because it cannot be undone. With doubt, the undo has not been tried yet.
     let tries_undo = summary.doubt.is_some() && held.rest.obstacle.is_none();
     begin(
         parts,

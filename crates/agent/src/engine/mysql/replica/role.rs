@@ -94,6 +94,7 @@ async fn follow(
     while !stop.is_cancelled() {
         let began = Instant::now();
         let follows = stop.run_until_cancelled(Box::pin(follows_again(parts, server))).await;
+        // A failed rejoin leaves its code in this alarm, and a repair starts from that.
         let mut stopped = parts.shared.now().alarms.remove(&Topic::Applier).map(Stop::from);
         if follows == Some(true) {
             // From here on a local write is errant, and one made while the agent was down is known.
