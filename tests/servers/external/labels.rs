@@ -115,14 +115,17 @@ async fn definitions_hold_across_restarts(kind: Kind) -> Result<()> {
     plimsoll_driver::send(tail.running()?, Signal::Stop)?;
     server.run("INSERT INTO shop.gone VALUES (2, JSON_ARRAY(3e0))").await?;
     let selected = server.rows("SELECT v FROM shop.gone WHERE id = 2").await?.concat();
-    server
-        .run("USE shop; DROP TABLE gone; \
-              CREATE TABLE t (id INT PRIMARY KEY, v ENUM('👍', '👎') CHARSET utf8mb4 COLLATE utf8mb4_bin)")
-        .await?;
+    server.run("DROP TABLE shop.gone").await?;
     plimsoll_driver::send(tail.running()?, Signal::Continue)?;
     let fed = printed(&tail, 2, "v").await?;
     ensure!(fed == selected, "the feed has {fed} for {selected}");
 
+    // With `--snapshot`, a restart this soon would take another one.
+    let mut tail = Job::tail("reader", server.port, "")?;
+    tail.says("following").await?;
+    server.run("CREATE TABLE shop.t (id INT PRIMARY KEY, v ENUM('👍', '👎') CHARSET utf8mb4 COLLATE utf8mb4_bin)").await?;
+    server.run("INSERT INTO shop.t VALUES (3, 1)").await?;
+    tail.prints(3).await?;
     // A start reads the definitions again, and no row has the second label yet.
     tail.stop(Signal::Interrupt).await?;
     let log = tail.state()?.join("agent/log");
@@ -141,8 +144,8 @@ async fn definitions_hold_across_restarts(kind: Kind) -> Result<()> {
         Ok(())
     })
     .await?;
-    server.run("INSERT INTO shop.t VALUES (3, 1)").await?;
-    tail.prints(3).await?;
+    server.run("INSERT INTO shop.t VALUES (5, 1)").await?;
+    tail.prints(5).await?;
     tail.stop(Signal::Interrupt).await?;
     server.run("INSERT INTO shop.t VALUES (4, 2); DELETE FROM shop.t").await?;
     // MySQL 8 has no CHARACTER SET DEFAULT.
