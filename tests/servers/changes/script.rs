@@ -126,6 +126,17 @@ async fn a_second_server_becomes_the_same(flavor: Flavor) -> Result<()> {
     play.end().await
 }
 
+/// One run may apply all that there is, so the writes go on until enough runs were fed.
+async fn write_until(source: Server, is_enough: tokio::sync::watch::Receiver<bool>) -> Result<()> {
+    for id in (0..).step_by(2).take_while(|id| *id < 300 || !*is_enough.borrow()) {
+        tokio::time::sleep(Duration::from_millis(if id < 300 { 0 } else { 50 })).await;
+        let insert = format!("INSERT INTO k.t VALUES ({id}, 0), ({}, 0)", id + 1);
+        let update = format!("UPDATE k.t SET v = v + 1 WHERE id = {id}");
+        sql::run(&source, &[&insert, &update]).await?;
+    }
+    Ok(())
+}
+
 /// Each run begins behind the token that the target has: every transaction once, whatever was killed.
 async fn a_killed_client_is_gone_on_behind(flavor: Flavor) -> Result<()> {
     let play = Playground::start_with(flavor, &["--replicas", "1"]).await?;
@@ -143,20 +154,8 @@ async fn a_killed_client_is_gone_on_behind(flavor: Flavor) -> Result<()> {
     })
     .await?;
     pipe.kill().await?;
-    // One run may apply all that there is, so the writes go on until enough runs were fed.
     let (enough, is_enough) = tokio::sync::watch::channel(false);
-    let writing = tokio::spawn({
-        let source = source.clone();
-        async move {
-            for id in (0..).step_by(2).take_while(|id| *id < 300 || !*is_enough.borrow()) {
-                tokio::time::sleep(Duration::from_millis(if id < 300 { 0 } else { 50 })).await;
-                let insert = format!("INSERT INTO k.t VALUES ({id}, 0), ({}, 0)", id + 1);
-                let update = format!("UPDATE k.t SET v = v + 1 WHERE id = {id}");
-                sql::run(&source, &[&insert, &update]).await?;
-            }
-            anyhow::Ok(())
-        }
-    });
+    let writing = tokio::spawn(write_until(source.clone(), is_enough));
     let mut choices = Choices::new("killed clients");
     let (mut runs, mut fed) = (0, 0);
     loop {
