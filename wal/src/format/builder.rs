@@ -126,9 +126,18 @@ impl FrameBuilder {
             chain,
             body_crc: crc32fast::hash(body),
         };
-        let mut bytes = Vec::with_capacity(FrameHeader::LEN + body.len());
-        bytes.extend_from_slice(&header.encode());
-        bytes.extend_from_slice(body);
+        // A large frame is in memory at most twice.
+        let body = match (codec, body.len()) {
+            (Codec::Stored, _) => {
+                self.compressor.shrink();
+                &self.raw[..]
+            }
+            (_, length) => {
+                shrink(&mut self.raw);
+                self.compressor.output(length)
+            }
+        };
+        let bytes = [&header.encode()[..], body].concat();
         let frame = Frame::built(header, Bytes::from(bytes), self.trace.clone());
         self.clear();
         Ok(frame)

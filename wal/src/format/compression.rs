@@ -182,8 +182,14 @@ impl Compressor {
 
     fn room(&mut self, bytes: usize) {
         if self.out.len() < bytes {
-            self.out.resize(bytes, 0);
+            // Unlike `resize`, this leaves the pages that stay unused out of memory.
+            self.out = vec![0; bytes];
         }
+    }
+
+    /// The `length` bytes that were compressed last.
+    pub fn output(&self, length: usize) -> &[u8] {
+        self.out.get(..length).unwrap_or_default()
     }
 
     /// Frees the buffer if a large frame has grown it.

@@ -58,6 +58,9 @@ pub enum Value {
 
 /// The character set's name if the table map has none.
 const UNKNOWN: &str = "unknown";
+/// Text up to this length seldom needs an escape, so it is checked for one first.
+const SHORT_BYTES: usize = 256;
+const PART_BYTES: usize = 16 << 10;
 
 impl Value {
     /// Appends it as JSON.
@@ -68,9 +71,14 @@ impl Value {
             |found, byte: &u8| found | (*byte < b' ') | (*byte == b'"') | (*byte == b'\\');
         match self {
             Value::Integer(number) => out.write_all(itoa::Buffer::new().format(*number).as_bytes()),
-            Value::Text(text) if !text.as_bytes().iter().fold(false, escapes) => {
+            Value::Text(text) => {
                 out.write_all(b"\"")?;
-                out.write_all(text.as_bytes())?;
+                match text.as_bytes() {
+                    text if text.len() > SHORT_BYTES || text.iter().fold(false, escapes) => {
+                        write_escaped(text, out)?;
+                    }
+                    text => out.write_all(text)?,
+                }
                 out.write_all(b"\"")
             }
             _ => Ok(serde_json::to_writer(out, self)?),
@@ -142,6 +150,16 @@ impl Value {
             _ => return None,
         })
     }
+}
+
+/// In parts, so that a large value is not in memory twice.
+fn write_escaped(text: &[u8], out: &mut impl Write) -> io::Result<()> {
+    let mut escaped = Vec::with_capacity(2 * text.len().min(PART_BYTES));
+    text.chunks(PART_BYTES).try_for_each(|part| {
+        escaped.clear();
+        json::escape(part, &mut escaped);
+        out.write_all(&escaped)
+    })
 }
 
 pub(super) fn digits(number: impl itoa::Integer) -> Value {

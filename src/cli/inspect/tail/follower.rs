@@ -215,7 +215,15 @@ impl<S: Sink> Tail<S> {
                 }));
             }
             head.last &= is_end;
-            self.take(&head, line, is_end)?;
+            let is_new = self.take(&head, line, is_end)?;
+            if is_new
+                && is_end
+                && self.sink.takes_parts()
+                && let Some((last, lines)) = head.further(line, &chunk[start..])
+            {
+                self.take(&last, lines, true)?;
+                start += lines.len();
+            }
             if is_end {
                 *unfinished = Unfinished::Held(Vec::new());
             }
@@ -223,7 +231,8 @@ impl<S: Sink> Tail<S> {
         Ok(None)
     }
 
-    fn take(&mut self, head: &Head<'_>, line: &[u8], is_end: bool) -> io::Result<()> {
+    /// Returns `false` if the sink has the line already.
+    fn take(&mut self, head: &Head<'_>, line: &[u8], is_end: bool) -> io::Result<bool> {
         if head.lsn > self.reached {
             (self.reached, self.read_timeout, self.complained) = (head.lsn, SILENCE_MAX, false);
         }
@@ -236,7 +245,7 @@ impl<S: Sink> Tail<S> {
         let place =
             head.lsn.map(|lsn| (lsn, head.index)).filter(|_| !head.is_progress() && !head.snapshot);
         if place.is_some() && place <= self.written {
-            return Ok(());
+            return Ok(false);
         }
         self.sink.write(head, line)?;
         self.written = place.filter(|_| is_end).or(self.written);
@@ -244,7 +253,7 @@ impl<S: Sink> Tail<S> {
         if let Some(token) = head.end() {
             token.clone_into(self.whole.get_or_insert_default());
         }
-        Ok(())
+        Ok(true)
     }
 
     fn flush(&mut self) -> io::Result<()> {

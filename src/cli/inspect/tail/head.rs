@@ -35,8 +35,7 @@ static INDEX: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b",\"inde
 impl<'a> Head<'a> {
     /// `None` if it is not a line of a feed.
     pub fn read(line: &'a [u8]) -> Option<Head<'a>> {
-        // Only `warnings` ends a line with a list of objects that end with a list.
-        let plain = (!line.ends_with(b"]}]}\n")).then(|| Head::of_start(line)).flatten();
+        let plain = (!may_warn(line)).then(|| Head::of_start(line)).flatten();
         plain.or_else(|| serde_json::from_slice(line).ok())
     }
 
@@ -61,6 +60,22 @@ impl<'a> Head<'a> {
         })
     }
 
+    /// The whole lines at the start of `rest` that continue the transaction of `line`, which has this head, and the
+    /// head of the last of them. The others need no parsing: they end nothing, and have no warnings.
+    pub fn further<'b>(&self, line: &[u8], rest: &'b [u8]) -> Option<(Head<'b>, &'b [u8])> {
+        let is_row = matches!(self.op, Some("insert" | "update" | "delete"));
+        let index = (is_row && !self.last).then(|| INDEX.find(line))??;
+        let opening = &line[..index + INDEX.needle().len()];
+        let (mut last, mut end) = (0, 0);
+        for next in memchr::memchr_iter(b'\n', rest).map(|at| at + 1) {
+            if !rest[end..next].starts_with(opening) || may_warn(&rest[end..next]) {
+                break;
+            }
+            (last, end) = (end, next);
+        }
+        Some((Head::of_start(&rest[last..end])?, &rest[..end]))
+    }
+
     pub fn is_progress(&self) -> bool {
         self.op == Some("progress")
     }
@@ -69,6 +84,11 @@ impl<'a> Head<'a> {
     pub fn end(&self) -> Option<&'a str> {
         self.token.filter(|_| self.last || self.is_progress())
     }
+}
+
+/// Only `warnings` ends a line with a list of objects that end with a list.
+fn may_warn(line: &[u8]) -> bool {
+    line.ends_with(b"]}]}\n")
 }
 
 /// A string without escapes, and what follows its closing quote.
@@ -115,6 +135,26 @@ mod tests {
             prop_assert!(Head::of_start(&line).is_some());
             prop_assert_eq!(Head::read(&line), Some(serde_json::from_slice(&line).unwrap()));
             prop_assert!(Head::of_start(&line[..cut.index(line.len())]).is_none_or(|head| head.index == index));
+        }
+
+        /// A line is an LSN, and whether it has warnings.
+        #[test]
+        fn further_lines_end_before_another_transaction_a_warning_or_half_a_line(
+            lines in prop::collection::vec((prop_oneof![Just(1_u64), Just(11)], prop::bool::weighted(0.2)), 1..9),
+            cut in 0..60_usize,
+        ) {
+            let text = |(index, (lsn, warns)): (usize, &(u64, bool))| {
+                let warnings = if *warns { r#","warnings":[{"code":"","message":"","tables":[]}]"# } else { "" };
+                format!(r#"{{"token":"a","lsn":{lsn},"timestamp":"1.1","index":{index},"last":false,"op":"insert"{warnings}}}"#) + "\n"
+            };
+            let texts: Vec<String> = lines.iter().enumerate().map(text).collect();
+            let rest = texts[1..].concat();
+            let whole = &lines[1..(lines.len() - usize::from(cut > 0)).max(1)];
+            let count = whole.iter().take_while(|line| **line == (lines[0].0, false)).count();
+            let first = texts[0].as_bytes();
+            let found = Head::read(first).unwrap().further(first, &rest.as_bytes()[..rest.len().saturating_sub(cut)]);
+            let expected = (count > 0).then(|| (count as u64, texts[1..=count].concat().into_bytes()));
+            prop_assert_eq!(found.map(|(head, lines)| (head.index, lines.to_vec())), expected);
         }
     }
 }

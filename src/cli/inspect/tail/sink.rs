@@ -7,7 +7,8 @@ use crate::explain::Coded;
 
 /// The follower gives it each line once, and stores only the positions that `flush` returns.
 pub(super) trait Sink {
-    /// Whether a long line may come in parts. Only the last part's head then has `last`.
+    /// Whether it takes any part of a transaction: several lines with the head of the last, or a piece of a long line.
+    /// Only a line's last piece has `last`.
     fn takes_parts(&self) -> bool {
         false
     }

@@ -7,12 +7,14 @@
 //! The output is bounded by the input's size, because values that point at each other could double it at each level.
 //! It has at most [`DEPTH_MAX`] levels.
 
+mod escape;
 mod layout;
 mod patch;
 mod path;
 mod text;
 mod tree;
 
+pub(super) use escape::escape;
 pub use patch::{Difference, differences, patch};
 pub use text::{escape_controls, write_text};
 pub use tree::{Json, document};

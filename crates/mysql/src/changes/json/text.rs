@@ -3,6 +3,7 @@
 use std::fmt::{self, Display, Formatter};
 use std::io::Write;
 
+use super::escape::{escape, escape_byte};
 use super::layout::{Node, Reader};
 use super::{DECIMAL, DEPTH_MAX, Json};
 
@@ -107,7 +108,9 @@ pub fn escape_controls(text: Vec<u8>) -> Vec<u8> {
         return text;
     }
     let mut out = Vec::new();
-    write_escaped(&text, is_control, &mut out);
+    for byte in text {
+        if is_control(byte) { escape_byte(byte, &mut out) } else { out.push(byte) }
+    }
     out
 }
 
@@ -160,27 +163,8 @@ fn write_double(value: f64, out: &mut Vec<u8>) {
 
 fn write_quoted(text: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
-    write_escaped(text, |byte| byte < b' ' || byte == b'"' || byte == b'\\', out);
+    escape(text, out);
     out.push(b'"');
-}
-
-fn write_escaped(mut text: &[u8], is_special: impl Fn(u8) -> bool, out: &mut Vec<u8>) {
-    while let Some(at) = text.iter().position(|&byte| is_special(byte)) {
-        out.extend_from_slice(&text[..at]);
-        match text[at] {
-            0x08 => out.extend_from_slice(br"\b"),
-            0x0c => out.extend_from_slice(br"\f"),
-            b'\n' => out.extend_from_slice(br"\n"),
-            b'\r' => out.extend_from_slice(br"\r"),
-            b'\t' => out.extend_from_slice(br"\t"),
-            byte @ (b'"' | b'\\') => out.extend_from_slice(&[b'\\', byte]),
-            byte => {
-                let _ = write!(out, "\\u{byte:04x}");
-            }
-        }
-        text = &text[at + 1..];
-    }
-    out.extend_from_slice(text);
 }
 
 #[cfg(test)]
