@@ -51,7 +51,7 @@ pub(super) struct Embedded {
     /// Advice to the user about a gap.
     past_gap: String,
     api: Api,
-    /// Those of the agent that has started first.
+    /// Set once the agent has started.
     pub feeds: Arc<OnceLock<OwnFeeds>>,
     /// Sending a result ends the command.
     pub end: Sender<anyhow::Result<()>>,
@@ -63,11 +63,7 @@ pub(super) struct Embedded {
 }
 
 impl Embedded {
-    pub fn start(
-        state: StateDir,
-        configs: Vec<Config>,
-        past_gap: String,
-    ) -> anyhow::Result<Embedded> {
+    pub fn start(state: StateDir, config: Config, past_gap: String) -> anyhow::Result<Embedded> {
         if std::env::var_os("PLIMSOLL_LOG").is_some() {
             start_log(false)?;
         }
@@ -75,9 +71,7 @@ impl Embedded {
         // Dropping it would wait for the roles.
         let runtime = Box::leak(Box::new(runtime.context("cannot start the runtime")?));
         let ((end, ended), stop) = (channel(), CancellationToken::new);
-        let (coordinators, agents): (Vec<_>, Vec<_>) =
-            configs.into_iter().map(|config| (config.coordinator, config.agent)).unzip();
-        for config in coordinators.into_iter().flatten() {
+        if let Some(config) = config.coordinator {
             let (coordinator, end) =
                 (runtime.block_on(Box::pin(JoinableCoordinator::bind(config)))?, end.clone());
             runtime.spawn(async move {
@@ -85,7 +79,7 @@ impl Embedded {
             });
         }
         let feeds = Arc::default();
-        for config in agents.into_iter().flatten() {
+        if let Some(config) = config.agent {
             let (end, feeds) = (end.clone(), Arc::clone(&feeds));
             runtime.spawn(async move {
                 end.send(

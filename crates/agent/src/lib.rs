@@ -23,6 +23,7 @@ mod error;
 mod health;
 mod http;
 mod inquiry;
+mod log_reader;
 mod parts;
 mod peers;
 mod replica;
@@ -164,9 +165,11 @@ async fn run_member(
     let exit = Box::pin(engine.clone().before_exit());
     tokio::spawn(source::shutdown::run(parts.source(), exit, told_to_stop.clone(), stop.clone()));
     let replaces_log = Box::pin(replacement::watch(parts.storage()));
+    let reads_log = Box::pin(log_reader::run(parts.clone(), &tasks, &stop));
     let role = tokio::spawn(roles::play_role(parts, engine, stop.clone()));
     let ended = tokio::select! {
         why = replaces_log => Err(why.into()),
+        Err(error) = reads_log => Err(error),
         Ok(Err(error)) = time_ended => Err(error).context("the timestamp server has stopped"),
         ended = log_ended => match ended {
             Ok(ended) => ended.context("the log has stopped; this member acknowledges nothing"),

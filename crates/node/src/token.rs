@@ -10,12 +10,13 @@
 //! A token is neither secret nor authenticated. The checks catch mistakes, not forgery: a forged token only makes its
 //! own reader wait.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
-use wal::{ClusterId, Epoch, Timestamp};
+use wal::{ClusterId, Epoch, Lsn, Timestamp};
 
 use crate::explain::Code;
 
@@ -28,6 +29,17 @@ pub struct Token {
     pub epoch: Epoch,
     /// A reader must have applied up to here.
     pub timestamp: Timestamp,
+}
+
+/// The tokens that a PostgreSQL replica honors for single tables, where one can be behind the others.
+#[derive(Debug, Default)]
+pub struct AppliedTables {
+    /// The current tables have the log up to this record.
+    pub applied: Option<(Lsn, Timestamp)>,
+    /// For each replicated table, as `database.table`, whether it is current.
+    pub current: BTreeMap<String, bool>,
+    /// The source has no other replicated tables.
+    pub is_complete: bool,
 }
 
 /// Writes that may be lost because an operator forced a promotion without a quorum.

@@ -1,4 +1,4 @@
-//! `plimsoll mirror`: an embedded cluster with one PostgreSQL replica.
+//! `plimsoll mirror`: an embedded cluster, and a PostgreSQL replica that reads its source's log.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -109,11 +109,11 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     if target.owner.is_some() {
         block_on(target.check_filters())?;
     }
-    let configs = state.configure(&source, Some(&target))?;
+    let config = state.configure(&source, Some(&target))?;
     note(format!("mirroring {}; the state is in {}", source.description, state.path.display()));
     let mut mirror = Mirror { may_resync: args.resync, has_resynced: false, phase: String::new() };
     let past_gap = "pass --resync, which copies the tables again in place".to_owned();
-    Embedded::start(state, configs, past_gap)?
+    Embedded::start(state, config, past_gap)?
         .watch(|cluster, status| mirror.on_status(cluster, status))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -1,5 +1,6 @@
 //! Set-up beside a source that others administer. It only reads there (I31).
 
+mod second_log;
 pub(crate) mod state_dir;
 
 use std::path::Path;

@@ -6,10 +6,9 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use plimsoll_node::config::{Config, Encryption, Secret, Spool};
-use tokio::sync::watch;
+use plimsoll_node::config::{AgentConfig, Config, Encryption, MemberConfig, Secret, Spool};
 
-use super::Source;
+use super::{Source, second_log};
 use crate::setup::host::address::Address;
 use crate::setup::host::config_text::{self, Keys, path, string};
 use crate::setup::host::file_names::{SECRET, TOKEN};
@@ -18,7 +17,7 @@ use crate::setup::postgres_replica::database::Database;
 use crate::setup::{host_refused, random_secret, sha256};
 use crate::terminal::failure::Usage;
 
-/// The members' names.
+/// The members' names. The checkpoint in PostgreSQL has the target's.
 pub(crate) const SOURCE: &str = "source";
 pub(crate) const TARGET: &str = "target";
 
@@ -29,11 +28,10 @@ const ADDRESS: &str = "address";
 const DATABASE: &str = "database";
 const PASSWORDS: &str = "passwords";
 const HIDDEN: &str = "hidden";
-/// Two for each of the source's agent, the coordinator and the target's agent.
+/// Two for each of the source's agent, the coordinator and the target's agent, which opens only its HTTP port.
 const PORTS: u16 = 6;
 const PASSWORD_KEY: &str = "password_env = \"PLIMSOLL_PASSWORD\"\n";
-/// A quarter of the available space stays free, within these bounds. The least has room for a new segment in each of
-/// two logs.
+/// A quarter of the available space stays free, within these bounds.
 const LEAVE_FREE: (u64, u64) = (24 << 20, 256 << 20);
 
 pub(crate) struct StateDir {
@@ -125,12 +123,8 @@ impl StateDir {
         Ok(target.map(|it| [&it.include[..], &it.exclude].concat()).unwrap_or_default())
     }
 
-    /// Writes the configuration of the source's agent and the coordinator, and that of the target's agent.
-    pub fn configure(
-        &self,
-        source: &Source,
-        target: Option<&Database>,
-    ) -> anyhow::Result<Vec<Config>> {
+    /// Writes the configuration of the source's agent and the coordinator. The target's agent is their log reader.
+    pub fn configure(&self, source: &Source, target: Option<&Database>) -> anyhow::Result<Config> {
         let target_layout = Layout::in_directory(&self.path.join(TARGET));
         if !self.is_new() && target_layout.config.exists() != target.is_some() {
             let other = if target.is_some() { "tail" } else { "mirror" };
@@ -141,36 +135,44 @@ impl StateDir {
             return Err(host_refused(text).into());
         }
         self.record_scope(source.connection.database.as_deref())?;
-        let mut members = format!("{{ name = \"{SOURCE}\", listen = {} }}", self.port(0));
-        let mut configs = Vec::new();
-        if let Some(target) = target {
-            members +=
-                &format!(", {{ name = \"{TARGET}\", listen = {}, witness = true }}", self.port(4));
-            files::create_dir(&self.path.join(TARGET), None)?;
-            for name in [SECRET, TOKEN] {
-                target_layout.write_secret(name, &self.layout.secret(name)?.unwrap_or_default())?;
-            }
-            target.write_ca(&target_layout)?;
-            let text = self.agent(TARGET, &target_layout, 4)
-                + &config_text::postgres(&target.config, PASSWORD_KEY);
-            configs.push(write(&target_layout, &text, &target.config.connection.password)?);
+        if target.is_some() && !self.is_new() {
+            second_log::remove(&self.layout, &target_layout)?;
         }
+        let reader = target.map(|it| self.configure_target(it, &target_layout)).transpose()?;
         source.write_ca(&self.layout)?;
         let text = format!(
             "{}{}\n[coordinator]\ndata_dir = {}\nlisten = {}\nhttp = {}\nsource = \"{SOURCE}\"\n\
-             initial_mode = \"observe\"\ntolerate = 0\nmembers = [{members}]\n",
+             initial_mode = \"observe\"\ntolerate = 0\nmembers = [{{ name = \"{SOURCE}\", listen = {} }}]\n",
             self.agent(SOURCE, &self.layout, 0),
             config_text::external(&source.connection, PASSWORD_KEY, super::server_id(&self.secret)),
             path(&self.layout.coordinator_dir()),
             self.port(2),
             self.port(3),
+            self.port(0),
         );
-        configs.push(write(&self.layout, &text, &source.connection.password)?);
-        let spool = self.spool(target.is_some());
-        for agent in configs.iter_mut().filter_map(|config| config.agent.as_mut()) {
-            agent.spool = Some(spool.clone());
+        let mut config = write(&self.layout, &text, &source.connection.password)?;
+        if let (Some(agent), Some(coordinator)) = (&mut config.agent, &mut config.coordinator) {
+            coordinator.log_reader = reader.as_ref().map(|reader| MemberConfig {
+                name: reader.name.clone(),
+                listen: reader.listen.clone(),
+                witness: true,
+                domain: None,
+            });
+            (agent.spool, agent.log_reader) = (Some(self.spool()), reader.map(Box::new));
         }
-        Ok(configs)
+        Ok(config)
+    }
+
+    fn configure_target(&self, target: &Database, layout: &Layout) -> anyhow::Result<AgentConfig> {
+        files::create_dir(&self.path.join(TARGET), None)?;
+        for name in [SECRET, TOKEN] {
+            layout.write_secret(name, &self.layout.secret(name)?.unwrap_or_default())?;
+        }
+        target.write_ca(layout)?;
+        let text =
+            self.agent(TARGET, layout, 4) + &config_text::postgres(&target.config, PASSWORD_KEY);
+        let agent = write(layout, &text, &target.config.connection.password)?.agent;
+        Ok(AgentConfig { spool: Some(self.spool()), ..agent.context("the target has no agent")? })
     }
 
     /// Refuses a job that needs what the log may lack.
@@ -207,13 +209,12 @@ impl StateDir {
         self.layout.write_secret(PASSWORDS, if self.keeps_passwords { "kept" } else { HIDDEN })
     }
 
-    fn spool(&self, has_target: bool) -> Spool {
+    fn spool(&self) -> Spool {
         let available = wal::free_bytes(&self.path).unwrap_or(0).saturating_add(size(&self.path));
         Spool {
             directory: self.path.clone(),
             leave_free: (available / 4).clamp(LEAVE_FREE.0, LEAVE_FREE.1),
             keeps_passwords: self.keeps_passwords,
-            applier_needs: has_target.then(|| watch::Sender::new(None)),
         }
     }
 

@@ -70,7 +70,7 @@ async fn only_the_chosen_database_is_stored(kind: Kind) -> Result<()> {
     has(&postgres, "SELECT id FROM shop.c", &["2"]).await.with_context(|| mirror.said())?;
     tail.stop(Signal::Kill).await?;
     let (state, command) = (tail.state()?, tail.arguments.clone());
-    for log in [state.join("agent/log"), mirror.state()?.join("target/agent/log")] {
+    for log in [state.join("agent/log"), mirror.state()?.join("agent/log")] {
         ensure!(!log_has(&log, "a-salary")? && !log_has(&log, "IDENTIFIED")?, "{}", log.display());
     }
 

@@ -32,7 +32,7 @@ async fn both_commands_wait_for_space(_: Flavor) -> Result<()> {
 
     let blocker = postgres.connect(Role::Superuser).await?;
     blocker.batch_execute("BEGIN; LOCK TABLE shop.t").await?;
-    server.run(&vec![fill(2); 40].join(";")).await?;
+    server.run(&vec![fill(2); 60].join(";")).await?;
     server.run("INSERT INTO shop.marks VALUES (1)").await?;
     mirror.says("not read until PostgreSQL has caught up").await?;
     blocker.batch_execute("ROLLBACK").await?;
@@ -41,7 +41,7 @@ async fn both_commands_wait_for_space(_: Flavor) -> Result<()> {
     let count = server.rows("SELECT COUNT(*) FROM shop.t").await?;
     has(&postgres, "SELECT count(*) FROM shop.t", &[&count[0]]).await?;
 
-    server.run(&fill(64)).await?;
+    server.run(&fill(112)).await?;
     for job in [&tail, &mirror] {
         job.says("one transaction does not fit").await?;
         ensure!(!job.said().contains("COMMIT") && !job.said().contains("agent."), "{}", job.said());

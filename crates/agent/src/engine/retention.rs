@@ -66,9 +66,10 @@ fn last_deleted(facts: &Facts) -> Option<Lsn> {
 
 /// The feed of a spool needs the table definitions among the records to be deleted. An applier stores its own.
 async fn save_definitions(parts: &Parts, facts: &Facts) -> Result<(), Coded> {
-    let spool = parts.config.spool.as_ref().filter(|spool| spool.applier_needs.is_none());
-    let Some((spool, through)) = spool.zip(last_deleted(facts)) else { return Ok(()) };
-    let until = spool::position(spool, parts.view.borrow().as_ref()).unwrap_or(through);
+    let has_feed = parts.config.spool.is_some() && parts.config.log_reader.is_none();
+    let Some(through) = last_deleted(facts).filter(|_| has_feed) else { return Ok(()) };
+    let position = spool::position(&parts.config, &parts.shared, parts.view.borrow().as_ref());
+    let until = position.unwrap_or(through);
     let log = parts.log.reader().clone();
     blocking(move || Tracked::save(&log, through, until)).await
 }

@@ -162,10 +162,11 @@ pub(super) async fn role(
     (status, Json(RoleCheck { role: state.role, state: state.phase.into(), stale })).into_response()
 }
 
-/// A member that was cut off during its removal learns of it only from the refusal.
+/// A member that was cut off during its removal learns of it only from the refusal. No view lists the reader of a spool.
 fn is_removed(parts: &Parts) -> bool {
     let is_listed = |view: &View| view.members.iter().any(|one| one.member == parts.config.name);
-    parts.view.borrow().as_ref().is_some_and(|view| !is_listed(view))
+    parts.config.spool.is_none()
+        && parts.view.borrow().as_ref().is_some_and(|view| !is_listed(view))
         || matches!(parts.link.state(), LinkState::Refused { code: Code::NOT_A_MEMBER, .. })
 }
 

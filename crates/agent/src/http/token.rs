@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use plimsoll_node::config::duration;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::http::refuse;
-use plimsoll_node::token::Token;
+use plimsoll_node::token::{AppliedTables, Token};
 use plimsoll_node::token_list;
 use plimsoll_replication::report::MemberRole;
 use plimsoll_replication::ship::latest::{UNANSWERED, source_address};
@@ -24,7 +24,7 @@ use wal::{Gtid, Lsn, Timestamp};
 use super::bodies::{NewToken, WallClock};
 use crate::parts::Parts;
 use crate::peers::routers;
-use crate::state::{AppliedTables, Topic};
+use crate::state::Topic;
 
 /// A wait is bounded: a client that went away holds its place no longer.
 const WAIT_MAX: Duration = Duration::from_secs(60);

@@ -29,5 +29,5 @@ pub(crate) use mode::Mode;
 pub(crate) use phase::Phase;
 pub(crate) use readers::Readers;
 pub(crate) use router_pause::PausedRouter;
-pub(crate) use shared::{AppliedTables, Shared};
+pub(crate) use shared::Shared;
 pub(crate) use status::{AgentState, ProtectionState};

@@ -1,11 +1,11 @@
 //! The handle through which the parts read and change the agent's status.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::AgentConfig;
 use plimsoll_node::explain::Coded;
+use plimsoll_node::token::AppliedTables;
 use plimsoll_replication::report::{Applying, Commits, MemberRole};
 use tokio::sync::{Notify, watch};
 
@@ -19,17 +19,6 @@ use super::status::{AgentState, EpochState, ProtectionState, RoleState};
 /// The phase of a member that does not know its role yet.
 const UNDECIDED: &str = "waiting for the coordinator";
 
-/// How far the tables of a PostgreSQL replica are, where one can be behind the others.
-#[derive(Default)]
-pub(crate) struct AppliedTables {
-    /// The current tables have the log up to this record.
-    pub applied: Option<(wal::Lsn, wal::Timestamp)>,
-    /// For each replicated table, as `database.table`, whether it is current.
-    pub current: Arc<BTreeMap<String, bool>>,
-    /// The source has no other replicated tables.
-    pub is_complete: bool,
-}
-
 /// The state, shared by the parts.
 #[derive(Clone)]
 pub(crate) struct Shared {
@@ -39,7 +28,8 @@ pub(crate) struct Shared {
     suspicion: Arc<Notify>,
     pub readers: Readers,
     pub router_pause: RouterPause,
-    /// The first record that the applier may still read, where that is not the one after the applied record.
+    /// The first record that the applier may still read, where that is not the one after the applied record. At a
+    /// source, that of its log reader.
     pub applier_needs: watch::Sender<Option<wal::Lsn>>,
     /// At the source: no later record has DDL, table definitions or a step of XA. `None` if that is not known.
     pub only_rows_after: watch::Sender<Option<wal::Lsn>>,
@@ -58,10 +48,7 @@ impl Shared {
     pub fn new(config: &AgentConfig) -> Shared {
         let applies = config.server_connection().is_some() || config.postgres().is_some();
         let role = if applies { MemberRole::Replica } else { MemberRole::Witness };
-        let mut shared = Shared::of_member(config.name.clone(), role);
-        if let Some(needs) = config.spool.as_ref().and_then(|spool| spool.applier_needs.clone()) {
-            shared.applier_needs = needs;
-        }
+        let shared = Shared::of_member(config.name.clone(), role);
         shared.change(|state| state.external = config.is_external());
         shared
     }

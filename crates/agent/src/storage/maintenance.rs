@@ -99,7 +99,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
 
 async fn trim<U: LogUser>(parts: &StorageParts, user: &mut U) -> Result<(), Coded> {
     let (mut limits, segment_bytes) = (parts.config.keep, parts.config.segment_bytes);
-    let has_reader = |spool: &&Spool| spool::has_reader(spool, parts.view.borrow().as_ref());
+    let has_reader = |_: &&Spool| spool::has_reader(&parts.config, parts.view.borrow().as_ref());
     let spool = parts.config.spool.as_ref().filter(has_reader);
     if spool.is_some() {
         // Then no segment's age is read.
@@ -218,7 +218,8 @@ fn holders(parts: &StorageParts, committed: Option<Lsn>) -> Vec<Holder> {
 fn keep_only_for_reader(parts: &StorageParts, spool: &Spool, facts: &mut Facts) {
     facts.limits = Keep { bytes: Some(SPOOL_KEPT_BYTES), ..Keep::default() };
     let holder = |lsn| Holder { kind: Kind::Applier, name: parts.config.name.to_string(), lsn };
-    facts.holders.push(holder(spool::position(spool, parts.view.borrow().as_ref())));
+    let position = spool::position(&parts.config, &parts.shared, parts.view.borrow().as_ref());
+    facts.holders.push(holder(position));
     // The task that holds this may be waiting for capture. It tries again if it loses the records.
     if facts.free.is_none_or(|free| free >= spool.leave_free) {
         let reads_from = parts.shared.reads_from.borrow().upgrade();

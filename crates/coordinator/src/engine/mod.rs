@@ -166,6 +166,9 @@ pub struct Engine {
     /// A member that has given up its timestamp server in order to be removed. It must not get one back
     /// before that.
     vacated: Option<MemberName>,
+    /// An agent that reads the source's own log. It is in the status, but not in the state or the view, so nothing is
+    /// shipped to it and no quorum has it.
+    pub(crate) log_reader: Option<Member>,
 }
 
 impl Engine {
@@ -193,11 +196,17 @@ impl Engine {
         }
         let differences = state.differences(settings);
         let (registered, timestamp_servers) = (BTreeMap::new(), settings.timestamps);
-        let (ahead, grows, vacated) = (None, false, None);
-        (
-            Engine { state, registered, differences, ahead, timestamp_servers, grows, vacated },
-            commands,
-        )
+        let engine = Engine {
+            state,
+            registered,
+            differences,
+            ahead: None,
+            timestamp_servers,
+            grows: false,
+            vacated: None,
+            log_reader: None,
+        };
+        (engine, commands)
     }
 
     pub fn handle(&mut self, event: Event) -> Vec<Command> {

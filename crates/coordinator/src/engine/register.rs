@@ -14,7 +14,8 @@ impl Engine {
         mut registration: Registration,
     ) -> Vec<Command> {
         let member = registration.member.clone();
-        let Some(configured) = self.state.member(&member) else {
+        let log_reader = self.log_reader.as_ref().filter(|reader| reader.name == member);
+        let Some(configured) = self.state.member(&member).or(log_reader) else {
             let text = format!(
                 "{member} is not a member of this cluster: add it with `plimsoll member add {member}`"
             );

@@ -8,7 +8,7 @@ use plimsoll_node::token::GivenUp;
 use plimsoll_replication::report::{Consumer, Knowledge};
 use plimsoll_replication::timestamp::Succession;
 use serde::{Deserialize, Serialize};
-use wal::{ClusterId, Epoch, LogPoint};
+use wal::{ClusterId, Epoch, Incarnation, LogPoint};
 
 /// The cluster as the configuration file describes it. A new cluster is created from this.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -234,6 +234,22 @@ impl State {
     /// needs a fence of its own.
     pub fn narrow(&mut self) {
         self.fence = self.commit();
+    }
+
+    /// Makes the source the only member, without a joint change. No agent may run, and the source's `log` must have
+    /// what any member had. `None` if there is no log.
+    pub(crate) fn keep_only_source(&mut self, log: Option<Incarnation>) {
+        self.members.retain(|member| member.name == self.source);
+        self.config = self.incoming.take().or(self.config.take());
+        if let Some(config) = &mut self.config {
+            config.generation += 1;
+            config.voters.retain(|voter| voter.member == self.source);
+            for voter in &mut config.voters {
+                voter.incarnation = log.unwrap_or(voter.incarnation);
+            }
+        }
+        (self.seen, self.reached, self.shortened) = Default::default();
+        self.narrow();
     }
 
     /// How the configuration file differs from the stored state, one sentence each.

@@ -159,6 +159,7 @@ impl<S: DocumentStore> Turns<S> {
             policy: Policy::of(config),
             on_promoted: config.on_promoted.clone(),
             known: *known,
+            log_reader: config.log_reader.as_ref().map(member),
             observe: config.starts_observing,
             joins: config.join.is_some() || config.managed_etcd.is_some(),
             // A managed etcd is filled from the embedded store.
@@ -205,12 +206,6 @@ impl<S: DocumentStore> Turns<S> {
 }
 
 pub(crate) fn settings(config: &CoordinatorConfig) -> Settings {
-    let member = |member: &plimsoll_node::config::MemberConfig| Member {
-        name: member.name.clone(),
-        listen: member.listen.clone(),
-        has_server: !member.witness,
-        domain: member.domain.clone(),
-    };
     Settings {
         source: config.source.clone(),
         rule: config.rule(),
@@ -218,6 +213,15 @@ pub(crate) fn settings(config: &CoordinatorConfig) -> Settings {
         members: config.members.iter().map(member).collect(),
         timestamps: config.timestamps,
         shared: matches!(config.store, StoreConfig::Etcd(_)),
+    }
+}
+
+fn member(member: &plimsoll_node::config::MemberConfig) -> Member {
+    Member {
+        name: member.name.clone(),
+        listen: member.listen.clone(),
+        has_server: !member.witness,
+        domain: member.domain.clone(),
     }
 }
 

@@ -14,7 +14,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::engine::{
-    Asker, Command, Engine, Event, Finalizing, Replacing, Settings, State, Switching, Wanted,
+    Asker, Command, Engine, Event, Finalizing, Member, Replacing, Settings, State, Switching,
+    Wanted,
 };
 use crate::failover::Failover;
 use crate::failover::policy::Policy;
@@ -188,6 +189,7 @@ pub(crate) struct Parts<S> {
     pub joins: bool,
     /// The settings describe the cluster, so an empty store gets a new one.
     pub creates: bool,
+    pub log_reader: Option<Member>,
 }
 
 /// Engine and store together.
@@ -222,6 +224,7 @@ impl<S: DocumentStore> Core<S> {
             observe,
             joins,
             creates,
+            log_reader,
         } = parts;
         let (revision, document) = store.load_document().await?.unzip();
         let (stored, controls) = document.map(|found| (found.state, found.controls)).unzip();
@@ -242,6 +245,7 @@ impl<S: DocumentStore> Core<S> {
         }
         let fresh = wal::ClusterId::from_bytes(rand::random());
         let (mut engine, commands) = Engine::start(stored, &settings, fresh);
+        engine.log_reader = log_reader;
         if joins {
             engine.outgrow(&settings);
         }

@@ -13,7 +13,7 @@ use crate::engine::{Engine, Member, State};
 /// A copy, published after every change; readers never hold up the engine.
 #[derive(Debug, Clone)]
 pub struct Snapshot {
-    /// The durable state.
+    /// The durable state. Its members end with the log reader, if there is one.
     pub state: State,
     /// Each agent's last registration.
     pub registered: BTreeMap<MemberName, Registration>,
@@ -29,8 +29,10 @@ pub struct Snapshot {
 
 impl Snapshot {
     pub fn of(engine: &Engine, revision: u64) -> Snapshot {
+        let mut state = engine.state().clone();
+        state.members.extend(engine.log_reader.clone());
         Snapshot {
-            state: engine.state().clone(),
+            state,
             registered: engine.registered().clone(),
             differences: engine.differences().to_vec(),
             old: engine.store_is_old(),

@@ -96,7 +96,9 @@ fn not_relaxed(member: &Member, observed: Observed<'_>, flushing: Flushing) -> O
 pub(super) fn voting(member: &Member, snapshot: &Snapshot) -> (Voting, Option<Coded>) {
     match snapshot.view.member(&member.name).map(|view| &view.standing) {
         Some(VoterStatus::Counts) => (Voting::Counts, None),
-        Some(VoterStatus::Unknown) | None => (Voting::Unknown, None),
+        Some(VoterStatus::Unknown) => (Voting::Unknown, None),
+        // The log reader.
+        None => (Voting::Excluded, None),
         Some(VoterStatus::Joining) => (Voting::Joining, None),
         Some(VoterStatus::Excluded { code, reason }) => {
             (Voting::Excluded, Some(Coded::new(*code, reason.clone())))

@@ -244,6 +244,11 @@ pub struct MemberStatus {
 }
 
 impl MemberStatus {
+    /// The target of `plimsoll mirror`, which reads the source's log. Any other excluded member has a reason.
+    pub fn is_log_reader(&self) -> bool {
+        self.standing == Voting::Excluded && self.reason.is_none()
+    }
+
     /// Whether it applies a binlog to PostgreSQL: its agent runs as a replica, and has registered no server.
     pub fn is_postgres_replica(&self) -> bool {
         self.role == MemberRole::Replica && self.http.is_some() && self.server.is_none()

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use plimsoll_node::private;
 use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable, TableDefinition};
 use tokio::time::Instant;
+use wal::Incarnation;
 
 use super::{
     Document, DocumentStore, Error, FOR_EVER, Leader, Lease, Revision, Store, load_state,
@@ -50,6 +51,24 @@ impl EmbeddedStore {
         Ok(EmbeddedStore { database, path })
     }
 
+    /// The number of stored members.
+    ///
+    /// # Errors
+    /// Database errors.
+    pub fn members(&self) -> Result<usize, Error> {
+        Ok(self.read()?.map_or(0, |(_, document)| document.state.members.len()))
+    }
+
+    /// Removes all members but the source, whose `log` now has their records too. No agent may run.
+    ///
+    /// # Errors
+    /// Database errors.
+    pub fn keep_only_source(&self, log: Option<Incarnation>) -> Result<(), Error> {
+        let Some((revision, mut document)) = self.read()? else { return Ok(()) };
+        document.state.keep_only_source(log);
+        self.save(Some(revision), &document).map(drop)
+    }
+
     /// Another file in the store's directory.
     pub(super) fn beside(&self, name: &str) -> PathBuf {
         self.path.with_file_name(name)
@@ -69,6 +88,12 @@ impl EmbeddedStore {
         let state = serde_json::from_slice(bytes)
             .map_err(|source| Error::Unreadable { path: self.path.clone(), source })?;
         Ok(Some((revision, state)))
+    }
+
+    fn save(&self, expected: Option<Revision>, document: &Document) -> Result<Revision, Error> {
+        let bytes = serde_json::to_vec(document)
+            .map_err(|source| Error::Unreadable { path: self.path.clone(), source })?;
+        self.write(expected, &bytes)
     }
 
     fn write(&self, expected: Option<Revision>, bytes: &[u8]) -> Result<Revision, Error> {
@@ -127,10 +152,8 @@ impl DocumentStore for EmbeddedStore {
         expected: Option<Revision>,
         document: &Document,
     ) -> Result<Revision, Error> {
-        let bytes = serde_json::to_vec(document)
-            .map_err(|source| Error::Unreadable { path: self.path.clone(), source })?;
-        let store = self.clone();
-        let write = tokio::task::spawn_blocking(move || store.write(expected, &bytes));
+        let (store, document) = (self.clone(), document.clone());
+        let write = tokio::task::spawn_blocking(move || store.save(expected, &document));
         write.await.map_err(|_| Error::BrokenOff)?
     }
 }

@@ -3,7 +3,7 @@
 use plimsoll_mysql_backend::feed::Ask;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::PostgresConfig;
-use plimsoll_node::token::GivenUp;
+use plimsoll_node::token::{AppliedTables, GivenUp};
 use plimsoll_node::wire::Identity;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -19,6 +19,8 @@ pub struct Inputs {
     pub log: LogReader,
     /// What may be applied (I4).
     pub visible: watch::Receiver<Option<Lsn>>,
+    /// Changed in place, before the status, so that DDL does not copy the names of all tables.
+    pub tables: watch::Sender<AppliedTables>,
     /// The source's agent.
     pub source: Locate,
     /// Asks the source for a table's definition.

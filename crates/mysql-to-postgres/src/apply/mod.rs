@@ -41,4 +41,4 @@ mod waiting;
 pub use inputs::Inputs;
 pub use service::Applier;
 pub use source::Locate;
-pub use status::{Status, Tables};
+pub use status::Status;

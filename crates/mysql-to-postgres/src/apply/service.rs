@@ -83,10 +83,10 @@ impl Applier {
     pub async fn run(mut self) -> Error {
         let (mut pause, mut gap) = (Backoff::new(PAUSE_MIN, PAUSE_MAX), None);
         loop {
-            let before = self.status.borrow().tables.applied;
+            let before = self.inputs.tables.borrow().applied;
             let Err(error) = Box::pin(self.session(&mut gap)).await;
             self.inputs.last_answer.send_replace(None);
-            if self.status.borrow().tables.applied > before
+            if self.inputs.tables.borrow().applied > before
                 && error.code() != Code::POSTGRES_REFUSED
             {
                 pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
@@ -95,8 +95,8 @@ impl Applier {
             if error.code() == Code::POSTGRES_BLOCKED {
                 self.blocked_since.get_or_insert_with(Instant::now);
             } else {
-                self.status
-                    .send_modify(|status| (status.applied, status.tables.applied) = (None, None));
+                self.inputs.tables.send_modify(|tables| tables.applied = None);
+                self.status.send_modify(|status| status.applied = None);
             }
             if is_gap(&error) {
                 (gap, self.copier) = (Some(causes(&error)), Copier::new());
@@ -237,11 +237,12 @@ impl Applier {
         let needed = at.map(|at| at.unfinished.unwrap_or(at.lsn));
         let needed =
             self.copier.follow(at.map(|at| at.lsn)).map_or(needed, |copy| needed.min(Some(copy)));
+        self.inputs.tables.send_modify(|tables| {
+            tables.applied = applied;
+            summary.show(tables);
+        });
         self.status.send_modify(|status| {
             status.applied = applied.filter(|_| summary.is_complete && different.0.is_empty());
-            (status.tables.applied, status.tables.current) =
-                (applied, Arc::clone(&summary.current));
-            status.tables.is_complete = summary.is_complete;
             status.needed = needed;
             status.stale.clone_from(&summary.stale);
             status.stopped = self.copier.obstacle(summary).or_else(|| summary.stopped.clone());

@@ -1,8 +1,5 @@
 //! What the applier shows of itself.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use plimsoll_mysql_backend::seed::Rows;
 use plimsoll_node::explain::Coded;
 use plimsoll_replication::report::Seeding;
@@ -15,7 +12,6 @@ use wal::{Lsn, Timestamp};
 pub struct Status {
     /// Every table has the log up to this record. `None` while that is not so, or not known.
     pub applied: Option<(Lsn, Timestamp)>,
-    pub tables: Tables,
     /// The first record of the log that the replica may still read. `None`: not known, so keep all.
     pub needed: Option<Lsn>,
     /// Why it does not advance. It tries again, unless [`super::Applier::run`] has returned.
@@ -30,17 +26,6 @@ pub struct Status {
     pub tables_copied: u64,
     /// PostgreSQL's version, once it is known.
     pub version: Option<String>,
-}
-
-/// How far single tables are.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Tables {
-    /// The current tables have the log up to this record.
-    pub applied: Option<(Lsn, Timestamp)>,
-    /// For each replicated table, as `database.table`, whether it is current.
-    pub current: Arc<BTreeMap<String, bool>>,
-    /// The source has no other replicated tables.
-    pub is_complete: bool,
 }
 
 /// What the earlier rounds of a copy have done.

@@ -1,10 +1,10 @@
 //! Which tables follow the log, which wait for a copy, and which have stopped. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::token::AppliedTables;
 
 use super::replica::Replica;
 use super::source::needs_zone;
@@ -18,8 +18,10 @@ const NAMED_MAX: usize = 3;
 pub(super) struct Summary {
     /// The definitions are known, and no table is stale.
     pub is_complete: bool,
-    /// For each replicated table, whether tokens are honored.
-    pub current: Arc<BTreeMap<String, bool>>,
+    /// The changes of [`AppliedTables::current`] that are not shown yet. `None` removes a table.
+    current: BTreeMap<String, Option<bool>>,
+    /// They replace all that was shown.
+    is_new: bool,
     /// The stale tables that are copied without a request.
     pub waiting: BTreeSet<TableName>,
     /// Tables are still to be dropped or renamed.
@@ -77,7 +79,7 @@ impl Summary {
         if replica.position.is_none() {
             let stale = Some(Coded::new(Code::POSTGRES_COPYING, "all tables are being copied"));
             let has_postponed_moves = catalog.postponed().next().is_some();
-            *self = Summary { stale, has_postponed_moves, ..Summary::default() };
+            *self = Summary { stale, has_postponed_moves, is_new: true, ..Summary::default() };
             return;
         }
         // `a.b`.`c` and `a`.`b.c` share an entry of `current`.
@@ -85,7 +87,7 @@ impl Summary {
         let changed = changed.filter(|names| self.notable.is_some() && !names.iter().any(has_dot));
         let is_new = changed.is_none();
         if is_new {
-            *self = Summary::default();
+            *self = Summary { is_new, ..Summary::default() };
         }
         let all = || catalog.schema.tables.keys().chain(catalog.layouts.keys()).cloned().collect();
         let mut notable = self.notable.take().unwrap_or_default();
@@ -95,13 +97,9 @@ impl Summary {
                 Some(_) => Some(false),
                 None => table.map(|it| cause(it).is_none() && !differs(catalog, different, &name)),
             };
-            let known = self.current.get(&key).copied();
-            // The status shares the map, so a change copies it.
-            match is_current {
-                _ if known == is_current
-                    || is_new && (known == Some(false) || is_current.is_none()) => {}
-                Some(is_current) => _ = Arc::make_mut(&mut self.current).insert(key, is_current),
-                None => _ = Arc::make_mut(&mut self.current).remove(&key),
+            let known = self.current.entry(key).or_default();
+            if !is_new || *known != Some(false) && is_current.is_some() {
+                *known = is_current;
             }
             if is_current == Some(false) || table.is_some_and(needs_zone) {
                 notable.insert(name);
@@ -110,7 +108,22 @@ impl Summary {
             }
         }
         let summary = Summary::of(replica, &notable, different, member);
-        *self = Summary { current: Arc::clone(&self.current), notable: Some(notable), ..summary };
+        let current = std::mem::take(&mut self.current);
+        *self = Summary { current, is_new: self.is_new, notable: Some(notable), ..summary };
+    }
+
+    /// Call once the changes are committed.
+    pub fn show(&mut self, tables: &mut AppliedTables) {
+        if std::mem::take(&mut self.is_new) {
+            tables.current.clear();
+        }
+        for (name, is_current) in std::mem::take(&mut self.current) {
+            match is_current {
+                Some(is_current) => tables.current.insert(name, is_current),
+                None => tables.current.remove(&name),
+            };
+        }
+        tables.is_complete = self.is_complete;
     }
 
     /// All but `current`.

@@ -41,6 +41,8 @@ pub struct AgentConfig {
     pub keep: Keep,
     /// Set by `plimsoll tail --source` and `plimsoll mirror`.
     pub spool: Option<super::Spool>,
+    /// Set by `plimsoll mirror`: a PostgreSQL replica in this process that reads this member's log, and has none itself.
+    pub log_reader: Option<Box<AgentConfig>>,
     /// Where the log is archived. Default: nowhere.
     pub archive: Option<ArchiveConfig>,
     /// The member's database server.
@@ -192,6 +194,7 @@ pub(super) fn validate(
         recompress_after: raw.recompress_after.0.map(|after| after.0),
         keep,
         spool: None,
+        log_reader: None,
         archive,
         backend,
         binlog,

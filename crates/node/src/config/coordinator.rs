@@ -41,6 +41,8 @@ pub struct CoordinatorConfig {
     pub timestamps: usize,
     /// All members; names and addresses differ.
     pub members: Vec<MemberConfig>,
+    /// Set by `plimsoll mirror`: its [`AgentConfig::log_reader`], which only reports. It is not stored.
+    pub log_reader: Option<MemberConfig>,
     /// Whether failover is automatic. Default: `Auto`.
     pub promote: Promote,
     /// The source is suspected once its agent has been silent for this long. Default: 600 ms.
@@ -141,6 +143,10 @@ pub struct MemberConfig {
     pub witness: bool,
     /// Its failure domain.
     pub domain: Option<DomainName>,
+}
+
+fn member(RawMember { name, listen, witness, domain }: RawMember) -> MemberConfig {
+    MemberConfig { name, listen, witness, domain }
 }
 
 fn validate_join(raw: &RawCoordinator, files: &Files) -> Result<Option<JoinConfig>, Fault> {
@@ -257,12 +263,6 @@ pub(super) fn validate(
     at("coordinator.silence", in_range(raw.silence, SILENCE))?;
     let agent_grace = at("coordinator.agent_grace", raw.agent_grace.within(DELAY_RANGE))?;
     at("coordinator.promote_pause", in_range(raw.promote_pause, DELAY_RANGE))?;
-    let member = |RawMember { name, listen, witness, domain }| MemberConfig {
-        name,
-        listen,
-        witness,
-        domain,
-    };
     Ok(CoordinatorConfig {
         cluster,
         encryption,
@@ -276,6 +276,7 @@ pub(super) fn validate(
         ack: raw.ack,
         timestamps,
         members: raw.members.into_iter().map(member).collect(),
+        log_reader: None,
         promote: raw.promote,
         silence: raw.silence.0,
         agent_grace: agent_grace.map_or(Duration::MAX, |grace| grace.0),

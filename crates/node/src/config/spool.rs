@@ -2,9 +2,6 @@
 
 use std::path::PathBuf;
 
-use tokio::sync::watch;
-use wal::Lsn;
-
 /// A log that only passes changes to a reader in the same process. It keeps what that reader needs, and capture
 /// waits while the disk is short of space.
 #[derive(Debug, Clone)]
@@ -15,9 +12,6 @@ pub struct Spool {
     pub leave_free: u64,
     /// For `tail --format sql`, whose target runs the statements. Otherwise the log has them without passwords.
     pub keeps_passwords: bool,
-    /// For `mirror`: the first record that its applier may still read. The source's agent reads from there too, to
-    /// confirm a copy.
-    pub applier_needs: Option<watch::Sender<Option<Lsn>>>,
 }
 
 impl Spool {

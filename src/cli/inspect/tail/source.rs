@@ -94,12 +94,12 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
     let verb = if state.is_new() { "following" } else { "resuming" };
     // DDL right after a first snapshot can be followed only from definitions that were recorded before it.
     let needs_definitions = starts_now || state.is_new();
-    let configs = state.configure(&source, None)?;
+    let config = state.configure(&source, None)?;
     let flushed = args.flushed.clone();
     let past_gap = format!("delete {}, and pass --snapshot", state.path.display());
     let (log, waits_until) = (state.log_dir(), Instant::now() + DEFINITIONS_WAIT);
     let mut feed = Some((Printer::new(script, args.snapshot)?, args));
-    Embedded::start(state, configs, past_gap)?.watch(|cluster, status| {
+    Embedded::start(state, config, past_gap)?.watch(|cluster, status| {
         let Some(member) = status.members.first().filter(|member| member.live) else {
             return Ok(());
         };

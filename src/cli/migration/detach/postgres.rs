@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
+use plimsoll_coordinator::MemberStatus;
 use plimsoll_mysql_to_postgres::detach::{Coverage, Report, Request};
 
 use crate::client::agents::Agents;
@@ -68,11 +69,12 @@ pub(super) fn run(
         .with_context(|| format!("cannot detach {name}"))?;
     let serves_timestamps =
         agents.status.timestamps.servers.iter().any(|server| server.member == name);
-    std::io::stdout().write_all(text(name, &report, serves_timestamps).as_bytes())?;
+    std::io::stdout().write_all(text(member, &report, serves_timestamps).as_bytes())?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn text(name: &str, report: &Report, serves_timestamps: bool) -> String {
+fn text(member: &MemberStatus, report: &Report, serves_timestamps: bool) -> String {
+    let name = &member.name;
     let Report { database, lsn, coverage, repeated, created, not_carried_over } = report;
     let state = if *repeated { "was already detached" } else { "is detached" };
     let mut out =
@@ -104,6 +106,10 @@ fn text(name: &str, report: &Report, serves_timestamps: bool) -> String {
             "  run `plimsoll timestamp replace {name} --with MEMBER`: {name} has a timestamp server"
         );
     }
-    let _ = writeln!(out, "  run `plimsoll member remove {name}`, and stop its agent");
+    if member.is_log_reader() {
+        out.push_str("  stop `plimsoll mirror`, and delete its state directory\n");
+    } else {
+        let _ = writeln!(out, "  run `plimsoll member remove {name}`, and stop its agent");
+    }
     out
 }

@@ -3,15 +3,15 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use plimsoll_driver::end_with_this_thread;
+use plimsoll_driver::{Signal, end_with_this_thread};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
 use crate::bench::ours::peak_memory;
-use crate::cluster::{Cluster, Server, program};
+use crate::cluster::{Cluster, Server, processor_of, program};
 
 /// Dropping it kills the process.
 pub struct Job {
@@ -75,8 +75,20 @@ impl Job {
     }
 
     pub fn peak_memory(&self) -> Result<f64> {
-        let pid = self.child.as_ref().and_then(Child::id);
-        peak_memory(pid.context("it does not run")?)
+        peak_memory(self.pid()?)
+    }
+
+    /// The processor time since the last start.
+    pub fn processor(&self) -> Result<Duration> {
+        processor_of(self.pid()?)
+    }
+
+    pub fn signal(&self, signal: Signal) -> Result<()> {
+        plimsoll_driver::send(self.pid()?, signal)
+    }
+
+    fn pid(&self) -> Result<u32> {
+        self.child.as_ref().and_then(Child::id).context("it does not run")
     }
 }
 

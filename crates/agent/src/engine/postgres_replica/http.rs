@@ -106,9 +106,13 @@ async fn withdrawn(parts: &MysqlParts, report: &verify::Report) {
     let different =
         report.tables.iter().filter(|(_, outcome)| matches!(outcome, Outcome::Different { .. }));
     let names: Vec<&String> = different.map(|(name, _)| name).collect();
-    let mut tables = parts.shared.applied_tables.subscribe();
-    let noticed =
-        tables.wait_for(|now| names.iter().all(|name| now.current.get(*name) != Some(&true)));
+    let (mut tables, mut all) = (parts.shared.applied_tables.subscribe(), parts.applied.watch());
+    let noticed = async {
+        let _ = tables
+            .wait_for(|now| names.iter().all(|name| now.current.get(*name) != Some(&true)))
+            .await;
+        let _ = all.wait_for(|applied| applied.is_none() || names.is_empty()).await;
+    };
     // An applier that is blocked advances no token either.
     let _ = tokio::time::timeout(NOTICE, noticed).await;
 }

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_mysql_backend::feed::Ask;
-use plimsoll_mysql_to_postgres::apply::{Applier, Inputs, Locate, Status, Tables};
+use plimsoll_mysql_to_postgres::apply::{Applier, Inputs, Locate, Status};
 use plimsoll_mysql_to_postgres::store;
 use plimsoll_node::Error;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::PostgresConfig;
 use plimsoll_node::explain::{Code, Coded, MysqlOnly};
+use plimsoll_node::token::AppliedTables;
 use plimsoll_replication::report::phase::{APPLIER_STOPPED, SEED_STOPPED, TABLES_STOPPED};
 use plimsoll_replication::report::{MemberRole, PostgresServer, Seeding, View};
 use tokio::sync::watch;
@@ -19,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::replica::ReplicaParts;
 use crate::replica::relay::{LogProgress, Relay};
 use crate::replica::seed_request::Request;
-use crate::state::{AppliedTables, Topic};
+use crate::state::Topic;
 
 /// The pause between attempts to start a rebuild.
 const RETRY: Duration = Duration::from_secs(1);
@@ -54,6 +55,7 @@ pub(crate) async fn run(
                 ..Status::default()
             }
         });
+        parts.shared.applied_tables.send_replace(AppliedTables::default());
         let request = parts.seed_requests.pending();
         tokio::select! {
             biased;
@@ -100,9 +102,8 @@ async fn apply(
         let mut now = changes.borrow_and_update().clone();
         parts.applied.set(now.applied);
         parts.shared.applier_needs.send_replace(now.needed.take());
-        let tables = std::mem::take(&mut now.tables);
         let is_copied = |request: &&Request| {
-            let named = &request.options.tables;
+            let (named, tables) = (&request.options.tables, parts.shared.applied_tables.borrow());
             // A table that is gone may be waiting for its copy under a new name.
             let is_current = |name| *tables.current.get(name).unwrap_or(&now.stale.is_none());
             now.applied.is_some()
@@ -112,8 +113,6 @@ async fn apply(
             // If this fails, it is repeated with the next change.
             let _ = parts.seed_requests.complete(request);
         }
-        let Tables { applied, current, is_complete } = tables;
-        parts.shared.applied_tables.send_replace(AppliedTables { applied, current, is_complete });
         // The position changes with each commit, and the rest seldom.
         let flags = (now.applied.take().is_some(), is_stopped);
         let rest = (now, flags);
@@ -170,6 +169,7 @@ fn inputs(
         identity: parts.identity.clone(),
         log: parts.log.reader().clone(),
         visible: seen.visible.clone(),
+        tables: parts.shared.applied_tables.clone(),
         source: locate(None),
         ask: Arc::clone(ask),
         donor: options.from.map(|from| locate(Some(from))),

@@ -38,7 +38,7 @@ struct Facts {
     /// Once all shipped frames are written.
     free: u64,
     leave_free: u64,
-    /// The least with which the logs can begin another segment.
+    /// The least with which the log can begin another segment.
     floor: u64,
     /// The reader's stored position.
     reader: Option<Lsn>,
@@ -66,8 +66,6 @@ impl Facts {
 /// One epoch's use of the disk.
 pub(super) struct Space {
     spool: Spool,
-    /// The logs on this disk that get each frame.
-    logs: u64,
     /// The last record and the size of each frame that the log may not have written yet.
     unwritten: VecDeque<(Lsn, u64)>,
     /// The free bytes at the last check, and its time.
@@ -80,7 +78,6 @@ impl Space {
     pub fn of(config: &AgentConfig) -> Option<Space> {
         let spool = config.spool.clone()?;
         Some(Space {
-            logs: if spool.applier_needs.is_some() { 2 } else { 1 },
             spool,
             unwritten: VecDeque::new(),
             checked: None,
@@ -101,12 +98,13 @@ impl Space {
         if free >= leave_free && self.waits_since.is_none() {
             return true;
         }
-        let floor = self.logs * parts.config.segment_bytes + SMALL_FILES;
-        let reader = spool::position(&self.spool, parts.view.borrow().as_ref());
+        let floor = parts.config.segment_bytes + SMALL_FILES;
+        let reader = spool::position(&parts.config, &parts.shared, parts.view.borrow().as_ref());
         let received = parts.shared.ack_state().received.map(|(_, lsn)| lsn);
         let wait = Facts { free, leave_free, floor, reader, received, before_chunks }.wait();
         if self.waits_since.is_some_and(|since| since.elapsed() >= ALARM_AFTER) {
-            let alarm = wait.map(|wait| Coded::new(Code::DISK_FULL, self.text(wait)));
+            let alarm =
+                wait.map(|wait| Coded::new(Code::DISK_FULL, self.text(&parts.config, wait)));
             parts.shared.alarm(Topic::OwnLog, alarm);
         }
         self.waits_since = wait.and(self.waits_since.or_else(|| Some(Instant::now())));
@@ -122,7 +120,7 @@ impl Space {
         }
         let written = parts.log.reader().written().map(|last| last.lsn);
         self.unwritten.retain(|(last, _)| Some(*last) > written);
-        let coming = self.logs * self.unwritten.iter().map(|(_, bytes)| bytes).sum::<u64>();
+        let coming = self.unwritten.iter().map(|(_, bytes)| bytes).sum::<u64>();
         // Where the free space is unknown, only a failed write stops capture.
         let free = wal::free_bytes(&self.spool.directory).unwrap_or(u64::MAX);
         let free = free.saturating_sub(coming);
@@ -130,10 +128,10 @@ impl Space {
         free
     }
 
-    fn text(&self, wait: Wait) -> String {
+    fn text(&self, config: &AgentConfig, wait: Wait) -> String {
         let until = match wait {
             Wait::Transaction => return self.spool.does_not_fit(),
-            Wait::Reader if self.spool.applier_needs.is_some() => {
+            Wait::Reader if config.log_reader.is_some() => {
                 "PostgreSQL has caught up, or you free some space"
             }
             Wait::Reader => "the stored position has caught up, or you free some space",

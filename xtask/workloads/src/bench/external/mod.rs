@@ -38,6 +38,7 @@ pub async fn run(bench: Bench, megabytes: u64, report: &mut Report) -> Result<()
     for what in [copy::RATE, stream::RATE] {
         report.compare(what, MIRROR, REPLICA, Aim::AtLeast(0.9))?;
     }
+    report.compare(mirror::DDL_COST, mirror::MANY_TABLES, mirror::FEW_TABLES, Aim::AtMost(1.2))?;
     report.hold(feed::FIRST_CHANGE, TAIL, Aim::AtMost(2.0))?;
     if jars.is_some() {
         report.compare(feed::RATE, TAIL, DEBEZIUM, Aim::AtLeast(20.0))?;
@@ -86,6 +87,7 @@ async fn external(bench: Bench, rows: u64, jars: Option<&Path>, report: &mut Rep
         let theirs = Box::pin(feed::backlog(DEBEZIUM, job, report)).await?;
         ensure!(ours == theirs, "{TAIL} has printed {ours} changes, and {DEBEZIUM} {theirs}");
     }
+    Box::pin(mirror::ddl(bench, &cluster, &reader, report)).await?;
     cluster.end().await
 }
 
