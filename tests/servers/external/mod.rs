@@ -8,6 +8,7 @@ mod failovers;
 mod generated;
 mod job;
 mod least;
+mod mirror;
 mod output;
 mod pooler;
 mod released;

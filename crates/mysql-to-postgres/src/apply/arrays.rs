@@ -1,10 +1,22 @@
 //! Passes many rows to one statement, as an array for each column.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use tokio_postgres::types::{self, IsNull, ToSql, to_sql_checked};
 
 use crate::convert::{Cells, push_cell};
 use crate::layout::{Layout, Type, names};
+
+/// A cell of this size is neither copied nor sent as a parameter.
+pub(super) const LARGE_BYTES: usize = 4 << 20;
+
+/// A cell that its array has as NULL.
+#[derive(Debug)]
+pub(super) struct Large {
+    /// From 1, as is the next.
+    pub parameter: usize,
+    pub position: u64,
+    pub bytes: Bytes,
+}
 
 /// The elements of a `text[]` or `bytea[]`.
 #[derive(Debug, Default, Clone)]
@@ -38,17 +50,34 @@ impl ToSql for Array {
 
 /// Rows, by column.
 #[derive(Debug, Default)]
-pub(super) struct Arrays(Vec<Array>);
+pub(super) struct Arrays {
+    columns: Vec<Array>,
+    pub large: Vec<Large>,
+}
 
 impl Arrays {
     /// All rows have the same number of cells.
     pub fn push<'a>(&mut self, cells: impl Iterator<Item = Option<&'a [u8]>>) {
         for (at, cell) in cells.enumerate() {
-            if at == self.0.len() {
-                self.0.push(Array::default());
+            if at == self.columns.len() {
+                self.columns.push(Array::default());
             }
-            push_cell(&mut self.0[at].cells, cell);
-            self.0[at].len += 1;
+            push_cell(&mut self.columns[at].cells, cell);
+            self.columns[at].len += 1;
+        }
+    }
+
+    /// The same, but large cells stay out of the parameters.
+    pub fn push_row(&mut self, row: Vec<u8>) {
+        if row.len() < LARGE_BYTES {
+            return self.push(Cells(&row));
+        }
+        let (row, position) = (Bytes::from(row), self.rows() + 1);
+        self.push(Cells(&row).map(|cell| cell.filter(|bytes| bytes.len() < LARGE_BYTES)));
+        for (parameter, cell) in (1..).zip(Cells(&row)) {
+            if let Some(bytes) = cell.filter(|bytes| bytes.len() >= LARGE_BYTES) {
+                self.large.push(Large { parameter, position, bytes: row.slice_ref(bytes) });
+            }
         }
     }
 
@@ -59,11 +88,11 @@ impl Arrays {
     }
 
     pub fn rows(&self) -> u64 {
-        self.0.first().map_or(0, |array| array.len.unsigned_abs().into())
+        self.columns.first().map_or(0, |array| array.len.unsigned_abs().into())
     }
 
     pub fn parameters(&self) -> Vec<&(dyn ToSql + Sync)> {
-        self.0.iter().map(|array| array as _).collect()
+        self.columns.iter().map(|array| array as _).collect()
     }
 }
 

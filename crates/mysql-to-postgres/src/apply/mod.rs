@@ -19,6 +19,7 @@ mod dependents;
 mod effects;
 mod foreign_keys;
 mod inputs;
+mod large;
 mod moves;
 mod pending;
 mod plan;

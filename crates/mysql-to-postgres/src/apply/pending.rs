@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 use super::arrays::Arrays;
-use crate::convert::Cells;
+use crate::convert::{Cells, push_cell};
 
 /// What has happened to a key.
 #[derive(Debug)]
@@ -59,8 +59,8 @@ impl Pending {
         self.keyed.get(key).is_some_and(|net| net.row.is_none())
     }
 
-    pub fn insert_keyless(&mut self, row: &[u8]) {
-        self.inserted.push(Cells(row));
+    pub fn insert_keyless(&mut self, row: Vec<u8>) {
+        self.inserted.push_row(row);
     }
 
     pub fn delete_keyless(&mut self, values: Vec<u8>) {
@@ -72,7 +72,7 @@ impl Pending {
         let (mut keys, mut rows) = (Arrays::default(), Arrays::default());
         for (key, net) in sorted(self.keyed) {
             keys.push(Cells(&key));
-            net.row.iter().for_each(|row| rows.push(Cells(row)));
+            net.row.into_iter().for_each(|row| rows.push_row(row));
         }
         (keys, rows)
     }
@@ -80,15 +80,16 @@ impl Pending {
     pub fn fold(self) -> Folded {
         let mut folded = Folded { inserts: self.inserted, ..Folded::default() };
         for (key, net) in sorted(self.keyed) {
-            match (net.existed, &net.row) {
-                (true, Some(row)) => folded.updates.push(Cells(row)),
-                (false, Some(row)) => folded.inserts.push(Cells(row)),
+            match (net.existed, net.row) {
+                (true, Some(row)) => folded.updates.push_row(row),
+                (false, Some(row)) => folded.inserts.push_row(row),
                 (true, None) => folded.deletes.push(Cells(&key)),
                 (false, None) => {}
             }
         }
-        for (values, count) in self.deleted {
-            folded.keyless_deletes.push(Cells(&values).chain([Some(count.to_string().as_bytes())]));
+        for (mut values, count) in self.deleted {
+            push_cell(&mut values, Some(count.to_string().as_bytes()));
+            folded.keyless_deletes.push_row(values);
             folded.keyless_total += count;
         }
         folded
@@ -98,7 +99,6 @@ impl Pending {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::convert::push_cell;
 
     #[test]
     fn each_key_has_one_net_change() {

@@ -7,6 +7,7 @@ use plimsoll_mysql::binlog::RowsEvent;
 use plimsoll_mysql::changes::{self, RowChange, Value};
 use wal::Lsn;
 
+use super::arrays::LARGE_BYTES;
 use super::binding::Binding;
 use super::foreign_keys::Link;
 use super::plan::Plan;
@@ -24,7 +25,7 @@ const ROW_OVERHEAD: usize = 128;
 
 /// A large row is not worth a copy, and its buffer is not worth keeping.
 fn contents(scratch: &mut Vec<u8>) -> Vec<u8> {
-    if scratch.len() >= FLUSH_BYTES { std::mem::take(scratch) } else { scratch.clone() }
+    if scratch.len() >= LARGE_BYTES { std::mem::take(scratch) } else { scratch.clone() }
 }
 
 impl Replica {
@@ -226,7 +227,7 @@ impl Replica {
         let is_consistent = match (old, key) {
             (old, None) if layout.key.is_empty() => {
                 old.into_iter().for_each(|old| pending.delete_keyless(old));
-                new.iter().for_each(|new| pending.insert_keyless(new));
+                new.into_iter().for_each(|new| pending.insert_keyless(new));
                 true
             }
             // In a DELETE from parent and child, MySQL 9 logs a child's row for the cascade and for the statement.

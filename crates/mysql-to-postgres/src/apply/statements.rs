@@ -6,6 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio_postgres::{Client, Statement};
 
 use super::arrays::{Arrays, Unnest};
+use super::large;
 use super::pending::{Folded, Pending};
 use crate::Error;
 use crate::layout::{Layout, names};
@@ -13,11 +14,15 @@ use crate::schema::{Generated, Table};
 
 /// Prepared statements by their text.
 #[derive(Debug, Default)]
-pub(super) struct Prepared(Mutex<HashMap<String, Statement>>);
+pub(super) struct Prepared {
+    known: Mutex<HashMap<String, Statement>>,
+    /// Held while large cells are sent.
+    large: tokio::sync::Mutex<()>,
+}
 
 impl Prepared {
     fn known(&self) -> MutexGuard<'_, HashMap<String, Statement>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub async fn get(&self, client: &Client, sql: &str) -> Result<Statement, Error> {
@@ -27,6 +32,15 @@ impl Prepared {
         let statement = client.prepare(sql).await?;
         self.known().insert(sql.to_owned(), statement.clone());
         Ok(statement)
+    }
+
+    /// Returns the number of changed rows.
+    async fn execute(&self, client: &Client, sql: &str, arrays: &Arrays) -> Result<u64, Error> {
+        if arrays.large.is_empty() {
+            return Ok(client.execute(&self.get(client, sql).await?, &arrays.parameters()).await?);
+        }
+        let _alone = self.large.lock().await;
+        Ok(Box::pin(large::execute(client, sql, arrays)).await?)
     }
 }
 
@@ -94,10 +108,7 @@ impl Statements {
             if expected == 0 {
                 return Ok(());
             }
-            let done = async {
-                Ok(client.execute(&prepared.get(client, sql).await?, &arrays.parameters()).await?)
-            };
-            let found = done.await.map_err(|error: Error| {
+            let found = prepared.execute(client, sql, arrays).await.map_err(|error: Error| {
                 error.during(format_args!("{verb} rows of {}", self.table))
             })?;
             match found == expected || self.overwrites {

@@ -57,10 +57,9 @@ pub(super) struct Load<'a> {
     sink: Pin<Box<CopyInSink<Bytes>>>,
 }
 
-fn escape(cell: Option<&[u8]>, kind: Type, line: &mut Vec<u8>) {
-    let Some(bytes) = cell else { return line.extend_from_slice(b"\\N") };
+/// `bytes` may be any part of a cell.
+fn escape(bytes: &[u8], kind: Type, line: &mut Vec<u8>) {
     if kind == Type::Bytea {
-        line.extend_from_slice(b"\\\\x");
         return line.extend_from_slice(hex::encode(bytes).as_bytes());
     }
     // Without an early exit, the compiler checks many bytes at once.
@@ -104,16 +103,22 @@ impl<'a> Load<'a> {
                 converter.row(values, &all, &mut cells, replacements.as_deref_mut())
             })?;
             for (cell, column) in Cells(&cells).zip(&layout.columns) {
-                escape(cell, column.kind, &mut piece);
+                match (cell, column.kind) {
+                    (None, _) => piece.extend_from_slice(b"\\N"),
+                    (_, Type::Bytea) => piece.extend_from_slice(b"\\\\x"),
+                    _ => {}
+                }
+                for part in cell.unwrap_or_default().chunks(PIECE_BYTES) {
+                    if piece.len() >= PIECE_BYTES {
+                        let next = Vec::with_capacity(2 * PIECE_BYTES);
+                        self.sink.send(std::mem::replace(&mut piece, next).into()).await?;
+                    }
+                    escape(part, column.kind, &mut piece);
+                }
                 piece.push(b'\t');
             }
             piece.pop();
             piece.push(b'\n');
-            if piece.len() >= PIECE_BYTES {
-                self.sink
-                    .send(std::mem::replace(&mut piece, Vec::with_capacity(2 * PIECE_BYTES)).into())
-                    .await?;
-            }
         }
         Ok(self.sink.send(piece.into()).await?)
     }
