@@ -3,6 +3,7 @@
 
 pub mod doctor;
 pub mod apply;
+mod catalog;
 pub mod time_zones;
 pub mod verify;
 pub mod feed;

@@ -169,6 +169,7 @@ async fn ddl_warns_of_what_the_lines_lack(source: &Server) -> Result<()> {
             "w._t3_new.card,w._t3_new.ssn",
         ),
         ("CREATE TABLE copy SELECT * FROM t3", "copy", "w.copy.card,w.copy.ssn"),
+        ("ALTER TABLE t3 RENAME TO unused, RENAME TO t4", "t4", "w.t4.card,w.t4.ssn"),
     ] {
         let token = http::token(&source.agent.http).await?;
         sql::run(source, &["USE w", statement, &format!("INSERT INTO {table} VALUES (1, 2, 3)")])

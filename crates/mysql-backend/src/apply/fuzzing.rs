@@ -24,7 +24,12 @@ pub fn fuzz_statement(bits: u8, sql: &[u8]) {
     let _ = single_statement::check_dml(sql, &session, flavor);
     let statement = Statement::new(sql, &session, flavor);
     let _ = (statement.object_text(), statement.granted(), statement.names().count());
-    let _ = (statement.concerns(|_, _| false), statement.ddl("d"));
+    let _ = (
+        statement.concerns(|_, _| false),
+        statement.tables("d"),
+        statement.database("d"),
+        statement.model(),
+    );
     let _ = (scope::Scope::of(&statement, b"d"), scope::may_leave_no_trace(&statement));
     let text = String::from_utf8_lossy(sql);
     credentials::hide_with(&text, Lexer::in_session(text.as_bytes(), &session, flavor));

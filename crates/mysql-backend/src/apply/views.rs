@@ -7,11 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use plimsoll_mysql::server::{Error, Flavor, Session, quote, text};
+use plimsoll_mysql::server::{Error, Flavor, Session, text};
 use plimsoll_mysql::sql::words;
 
 use crate::apply::ddl::own_schema::SYSTEM_DATABASES;
-use crate::apply::sql::effect::{Ddl, Effect, TableName};
+use crate::apply::sql::statement::Statement;
+use crate::catalog::{self, TableName};
 
 /// With more changed tables than this, all are read again (I14).
 const STALE_MAX: usize = 10_000;
@@ -67,28 +68,27 @@ impl Views {
 
     /// Notes a statement that has been applied. Returns whether it may have changed the lists.
     /// `is_utf8`: whether its names are as the server lists them.
-    pub(crate) fn note(&self, flavor: Flavor, sql: &[u8], ddl: Ddl, is_utf8: bool) -> bool {
-        let has = |wanted: &[&str]| words(sql).any(|word| wanted.contains(&word.as_str()));
+    pub(crate) fn note(&self, ddl: &Statement<'_>, default_database: &str, is_utf8: bool) -> bool {
+        let has = |wanted: &[&str]| words(ddl.sql).any(|word| wanted.contains(&word.as_str()));
         let mut stale = Stale { views: has(&["view", "rename"]), ..Stale::default() };
-        if flavor == Flavor::Mariadb {
+        if ddl.flavor == Flavor::Mariadb {
             // While the lists are being read, any table may be among them.
             let known = self.known.try_lock().ok();
             let listed = known.as_ref().map(|known| &known.tables);
             let had_some = |table| listed.is_none_or(|listed| listed.contains_key(table));
-            match &ddl.effect {
-                Effect::None => {}
-                Effect::DropDatabase(database) => {
-                    let all = listed.into_iter().flat_map(BTreeMap::keys);
-                    stale.tables = all.filter(|(own, _)| own == database).cloned().collect();
-                }
-                effect => {
-                    let copies = matches!(effect, Effect::CreateLike(_)) || ddl.moves_rows();
-                    if copies || has(&["as"]) || ddl.tables.iter().any(had_some) {
-                        let is_ascii = ddl.tables.iter().all(|(_, name)| name.is_ascii())
-                            && ddl.tables.iter().all(|(database, _)| database.is_ascii());
-                        stale.all_tables = ddl.tables.is_empty() || !(is_utf8 || is_ascii);
-                        stale.tables = ddl.tables.into_iter().collect();
-                    }
+            if let Some(database) = ddl.database(default_database).filter(|_| ddl.drops_database())
+            {
+                let all = listed.into_iter().flat_map(BTreeMap::keys);
+                stale.tables = all.filter(|(own, _)| *own == database).cloned().collect();
+            } else if ddl.does(&["CREATE", "ALTER", "RENAME", "DROP"], &["TABLE", "TABLES"])
+                && !ddl.has_modifier("TEMPORARY")
+            {
+                let tables = ddl.tables(default_database);
+                let moves = tables.len() > 1 && !ddl.is(ddl.verb, &["DROP"]);
+                if moves || ddl.model().is_some() || has(&["as"]) || tables.iter().any(had_some) {
+                    let is_ascii = tables.iter().all(|it| it.0.is_ascii() && it.1.is_ascii());
+                    stale.all_tables = tables.is_empty() || !(is_utf8 || is_ascii);
+                    stale.tables = tables.into_iter().collect();
                 }
             }
         }
@@ -139,10 +139,8 @@ impl Known {
                 let all = format!("TABLE_SCHEMA NOT IN {SYSTEM_DATABASES}");
                 self.tables = virtual_columns(session, &all).await?;
             }
-            for table @ (database, name) in &self.stale.tables {
-                let one =
-                    format!("TABLE_SCHEMA={} AND TABLE_NAME={}", quote(database), quote(name));
-                let found = virtual_columns(session, &one).await?;
+            for table in &self.stale.tables {
+                let found = virtual_columns(session, &catalog::only(&table.0, &table.1)).await?;
                 self.tables.remove(table);
                 self.tables.extend(found);
             }
@@ -156,13 +154,9 @@ async fn virtual_columns(
     session: &mut Session,
     condition: &str,
 ) -> Result<BTreeMap<TableName, Vec<String>>, Error> {
-    let sql = format!(
-        "SELECT TABLE_SCHEMA,TABLE_NAME,GENERATION_EXPRESSION FROM information_schema.COLUMNS \
-         WHERE {condition} AND EXTRA LIKE '%VIRTUAL GENERATED%'"
-    );
-    let mut found = BTreeMap::<_, Vec<_>>::new();
-    for row in session.catalog_rows(sql).await? {
-        found.entry((text(&row, 0), text(&row, 1))).or_default().push(text(&row, 2));
-    }
-    Ok(found)
+    let condition = format!("{condition} AND EXTRA LIKE '%VIRTUAL GENERATED%'");
+    let tables = catalog::columns(session, &condition).await?.into_iter();
+    Ok(tables
+        .map(|(table, all)| (table, all.into_iter().map(|it| it.generation).collect()))
+        .collect())
 }

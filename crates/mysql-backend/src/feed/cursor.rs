@@ -8,7 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use plimsoll_node::token::Token;
 use serde::{Deserialize, Serialize};
 
-use crate::apply::sql::effect::TableName;
+use crate::catalog::TableName;
 use crate::feed::Tables;
 
 /// The coordinator stores a token for each of 100 consumers, and sends them to every agent.

@@ -6,16 +6,19 @@ use wal::Lsn;
 use super::pattern::Pattern;
 use super::select::Entry;
 use super::{Error, ExcludedColumns, Tables, Warning};
-use crate::apply::sql::effect::{Ddl, Effect, TableName};
+use crate::catalog::TableName;
+use crate::schema::{Ddl, Effect};
 
 /// Each selected table that the DDL gives a new name, with its first name. A swap goes through a third name.
 fn moved<'a>(ddl: &'a Ddl, tables: &Tables) -> Vec<(&'a TableName, &'a TableName)> {
-    let renames = match ddl.effect {
-        Effect::Rename | Effect::Alter { renames: true, .. } => ddl.tables.as_chunks::<2>().0,
-        _ => &[],
+    let step = match ddl.effect {
+        Effect::Rename => 2,
+        // It may have several RENAME clauses, of which the last counts.
+        Effect::Alter { renames: true, .. } => 1,
+        _ => return Vec::new(),
     };
     let mut moved: Vec<(&TableName, &TableName)> = Vec::new();
-    for [old, new] in renames {
+    for [old, new] in ddl.tables.array_windows::<2>().step_by(step) {
         match moved.iter_mut().find(|(name, _)| *name == old) {
             Some((name, _)) => *name = new,
             None => moved.push((new, old)),

@@ -21,7 +21,7 @@ use super::{
     Committed, Definitions, Error, Language, Out, Shape, Step, Tables, Warning, ddl_warnings, line,
     numbered,
 };
-use crate::apply::sql::effect::Ddl;
+use crate::schema::Ddl;
 
 /// What a feed's lines hold.
 pub struct Content {

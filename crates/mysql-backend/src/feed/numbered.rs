@@ -7,7 +7,7 @@ use plimsoll_mysql::changes::{Detail, Row, RowChange, Table};
 use plimsoll_node::explain::Code;
 
 use super::{Definitions, Warning};
-use crate::apply::sql::effect::TableName;
+use crate::catalog::TableName;
 use crate::schema::{self, Generated};
 
 /// The names of a table's AUTO_INCREMENT column, and of the virtual columns that depend on it.

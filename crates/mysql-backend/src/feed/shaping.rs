@@ -8,7 +8,8 @@ use plimsoll_node::explain::Code;
 
 use super::shape::TableShape;
 use super::{Definitions, Error, Shape, Warning};
-use crate::apply::sql::effect::{DeclaredType, TableName};
+use crate::catalog::TableName;
+use crate::schema::Kind;
 
 /// Another agent, or a later attempt, may reach one.
 pub(super) const NO_SERVER: Error =
@@ -81,9 +82,9 @@ impl Shaping {
         warnings: &mut Vec<Warning>,
     ) -> Result<Option<&'static str>, Error> {
         Ok(match self.definitions.declared(table, column) {
-            Some(DeclaredType::Uuid) => Some("uuid"),
-            Some(DeclaredType::Inet4) => Some("inet4"),
-            Some(DeclaredType::Inet6) => Some("inet6"),
+            Some(Kind::Uuid) => Some("uuid"),
+            Some(Kind::Inet4) => Some("inet4"),
+            Some(Kind::Inet6) => Some("inet6"),
             Some(_) => None,
             None if self.definitions.is_unreachable() => return Err(NO_SERVER),
             None => {

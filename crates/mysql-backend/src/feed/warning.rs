@@ -4,7 +4,7 @@ use plimsoll_mysql::changes::line::NamedTable;
 use plimsoll_node::explain::Code;
 use serde::Serialize;
 
-use crate::apply::sql::effect::TableName;
+use crate::catalog::TableName;
 
 /// An entry of `warnings`; `schemas/change.schema.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -28,6 +28,7 @@ mod parse;
 mod partitions;
 mod session;
 mod statements;
+mod summary;
 mod tables;
 mod table_map;
 mod temporal;
@@ -47,6 +48,7 @@ pub use partitions::{Removed, Span};
 use plimsoll_mysql::binlog::{Checksum, Event, QueryEvent, StatusVars};
 use plimsoll_mysql::changes::statement::{excerpt, query_body};
 use plimsoll_mysql::changes::{self, Value};
+pub(crate) use summary::{Ddl, Effect};
 pub use table_map::{RowDefinition, has_type};
 
 use edit::Edit;

@@ -7,6 +7,7 @@ use plimsoll_mysql::server::Flavor;
 
 use super::collated::Collated;
 use super::{Context, Statement, TableName};
+use crate::apply::sql::statement;
 
 /// Bits of `sql_mode`.
 pub mod mode {
@@ -118,9 +119,18 @@ impl Session {
 
     /// For text that is Unicode already.
     pub fn lexer<'a>(&self, text: &'a str) -> Lexer<'a> {
-        let vars = StatusVars { sql_mode: Some(self.sql_mode), ..StatusVars::default() };
-        let flavor = if self.mariadb { Flavor::Mariadb } else { Flavor::Mysql };
+        let (vars, flavor) = self.syntax();
         Lexer::in_session(text.as_bytes(), &vars, flavor)
+    }
+
+    pub fn statement<'a>(&self, text: &'a str) -> statement::Statement<'a> {
+        let (vars, flavor) = self.syntax();
+        statement::Statement::new(text.as_bytes(), &vars, flavor)
+    }
+
+    fn syntax(&self) -> (StatusVars<'static>, Flavor) {
+        let vars = StatusVars { sql_mode: Some(self.sql_mode), ..StatusVars::default() };
+        (vars, if self.mariadb { Flavor::Mariadb } else { Flavor::Mysql })
     }
 
     /// Whether one of these bits of `sql_mode` is set.

@@ -7,6 +7,7 @@ use super::parse::{self, Alteration, Cursor, Dropped, TableSyntax};
 use super::session::Session;
 use super::tables::{self, Creation};
 use super::{Doubt, alter, databases, dml};
+use crate::apply::sql::statement::Statement;
 
 /// First words of statements that change no table.
 #[rustfmt::skip]
@@ -38,7 +39,7 @@ pub fn follow(edit: &mut Edit<'_>, session: &Session, text: &str) {
     if sql.at_end() || sql.is_any(HARMLESS) {
         return;
     }
-    if definition(edit, session, &mut sql.clone(), changes_rows).is_none() {
+    if definition(edit, session, &session.statement(text), changes_rows).is_none() {
         let reason = match session.error {
             0 => "a statement is not understood".to_owned(),
             error => format!("a statement ended with error {error} at the source"),
@@ -69,14 +70,15 @@ fn make_named_tables_stale(
 fn definition(
     edit: &mut Edit<'_>,
     session: &Session,
-    sql: &mut Cursor<'_>,
+    head: &Statement<'_>,
     selects: bool,
 ) -> Option<()> {
     let verbs = ["CREATE", "ALTER", "DROP", "RENAME", "TRUNCATE", "REPAIR"];
-    let verb = *verbs.iter().find(|verb| sql.eat(verb))?;
-    let replace = sql.eat("OR REPLACE");
+    let verb = verbs.into_iter().find(|&verb| head.is(head.verb, &[verb]))?;
+    let (replace, temporary) = (head.has_modifier("REPLACE"), head.has_modifier("TEMPORARY"));
+    let sql = &mut head.cursor(head.object);
     if matches!(verb, "CREATE" | "ALTER" | "DROP") {
-        skip_program_attributes(sql);
+        while sql.eat("JSON|RELATIONAL|DUALITY|MATERIALIZED") {}
         if sql.is_any(OTHER_OBJECTS) || verb != "CREATE" && sql.is_any(PROGRAMS) {
             return Some(());
         } else if sql.is_any(PROGRAMS) {
@@ -100,10 +102,6 @@ fn definition(
         "REPAIR" => return tables::repair(edit, session, sql),
         _ => {}
     }
-    let temporary = sql.eat("TEMPORARY");
-    sql.eat("ONLINE");
-    let ignore = sql.eat("IGNORE");
-    sql.eat("ONLINE");
     let sequence = sql.eat("SEQUENCE");
     if !sequence && !sql.eat_any(&["TABLE", "TABLES"]) {
         return index(edit, session, sql, verb, replace);
@@ -119,7 +117,7 @@ fn definition(
             let if_exists = sql.eat("IF EXISTS") || session.if_exists;
             let name = sql.table_name(session)?;
             let mut clauses = parse::alteration(sql, session);
-            if ignore {
+            if head.has_modifier("IGNORE") {
                 clauses
                     .doubts
                     .insert(0, (Doubt::Rows, "ALTER IGNORE TABLE may delete or change rows"));
@@ -149,21 +147,6 @@ fn index(
     };
     alter::follow(edit, session, &table, &clauses, session.if_exists);
     Some(())
-}
-
-/// What may stand before VIEW or the kind of a stored program.
-fn skip_program_attributes(sql: &mut Cursor<'_>) {
-    loop {
-        if sql.eat_any(&["ALGORITHM", "SQL SECURITY", "DEFINER"]) {
-            sql.eat_symbol(b'=');
-            sql.advance();
-            if sql.eat_symbol(b'@') || sql.at(b'(') {
-                sql.skip();
-            }
-        } else if !sql.eat_any(&["AGGREGATE", "JSON", "RELATIONAL", "DUALITY", "MATERIALIZED"]) {
-            return;
-        }
-    }
 }
 
 fn view(edit: &mut Edit<'_>, session: &Session, sql: &mut Cursor<'_>, dropped: bool) -> Option<()> {

@@ -1,8 +1,8 @@
 //! Tables, their columns, and how to select each value without loss.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use plimsoll_mysql::changes::selected::as_double;
+use plimsoll_mysql::changes::selected::{Declared, as_double};
 use plimsoll_mysql::server::{Row, Session, text};
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +10,7 @@ use super::definition::{Blob, Contents, show_create, unless_gone};
 use super::privileges::Readable;
 use super::{Error, SYSTEM_DATABASES, Zone, quoted};
 use crate::apply::ddl::own_schema;
+use crate::catalog;
 use crate::table_sql::key::{KeyColumn, KeyKind};
 
 /// Where a table keeps its rows.
@@ -124,10 +125,9 @@ impl Table {
         }
     }
 
-    /// `row` is of the query in [`read`].
-    fn add_column(&mut self, row: &Row) {
-        let [name, data_type, column_type, charset, extra, generation] =
-            std::array::from_fn(|at| text(row, at + 2));
+    fn add_column(&mut self, column: catalog::Column) {
+        let catalog::Column { declared, extra, generation, .. } = column;
+        let Declared { name, data_type, column_type, charset } = declared;
         let period = matches!(generation.as_str(), "ROW START" | "ROW END");
         if period && data_type != "timestamp" {
             self.storage = Storage::Unsupported("its history is kept by transaction id".to_owned());
@@ -148,7 +148,6 @@ impl Table {
             self.stored_generated.extend(extra.contains("STORED GENERATED").then_some(expression));
             return;
         }
-        let charset = Some(charset).filter(|name| !name.is_empty());
         let auto_increment = extra.contains("auto_increment");
         self.columns.push(Column {
             name,
@@ -265,28 +264,19 @@ pub(super) async fn read(
         }
         tables.insert(name_of(&row), table);
     }
-    let columns = format!(
-        "SELECT TABLE_SCHEMA,TABLE_NAME,COLUMN_NAME,LOWER(DATA_TYPE),COLUMN_TYPE,CHARACTER_SET_NAME,EXTRA,\
-         GENERATION_EXPRESSION FROM information_schema.COLUMNS WHERE {theirs} ORDER BY ORDINAL_POSITION"
-    );
-    let mut declared_period = BTreeSet::new();
-    for row in session.catalog_rows(columns).await? {
-        tables.entry(name_of(&row)).and_modify(|table| table.add_column(&row));
-        if text(&row, 7) == "ROW START" {
-            declared_period.insert(name_of(&row));
-        }
-    }
+    let mut columns = catalog::columns(session, &theirs).await?;
     let keys = format!(
         "SELECT TABLE_SCHEMA,TABLE_NAME,COLUMN_NAME,SUB_PART IS NULL AND COLLATION='A' AND INDEX_TYPE='BTREE' \
          FROM information_schema.STATISTICS WHERE INDEX_NAME='PRIMARY' AND {theirs} ORDER BY SEQ_IN_INDEX"
     );
-    let mut parts: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for row in session.catalog_rows(keys).await? {
-        parts.entry(name_of(&row)).or_default().push((text(&row, 3) == "1").then(|| text(&row, 2)));
-    }
+    let part = |row: &Row| (text(row, 3) == "1").then(|| text(row, 2));
+    let parts = catalog::by_table(session, keys, part).await?;
     for (name, table) in &mut tables {
+        let columns = columns.remove(name).unwrap_or_default();
+        let declares_period = columns.iter().any(|column| column.generation == "ROW START");
+        columns.into_iter().for_each(|column| table.add_column(column));
         table.set_key(parts.get(name).map_or(&[], Vec::as_slice));
-        if table.versioned && !declared_period.contains(name) {
+        if table.versioned && !declares_period {
             table.add_implicit_period();
         }
     }

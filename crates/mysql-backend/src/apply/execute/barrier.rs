@@ -66,9 +66,8 @@ impl Worker<'_> {
         };
         let done = Box::pin(done).await;
         if let Some(ddl) = changes.statement.as_ref().and_then(|event| self.read(event).ok()) {
-            let summary = ddl.statement.ddl(&String::from_utf8_lossy(ddl.query.database));
-            let flavor = self.session.flavor();
-            if self.parts.views.note(flavor, ddl.query.text, summary, ddl.charset.is_utf8()) {
+            let database = String::from_utf8_lossy(ddl.query.database);
+            if self.parts.views.note(&ddl.statement, &database, ddl.charset.is_utf8()) {
                 self.parts.shown.views_changed();
             }
         }

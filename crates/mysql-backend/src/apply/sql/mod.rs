@@ -1,6 +1,5 @@
 //! What logged SQL text is and does. Pure.
 
 pub mod context;
-pub mod effect;
 pub mod statement;
 pub mod subject;

@@ -1,6 +1,7 @@
-//! Which tables a logged statement is about, for the change feed's table filter and `ddl::scope`. [pure]
+//! Which tables or database a logged statement is about. Pure.
 
-use super::statement::{DEFINING, Name, Statement};
+use super::statement::{DATABASE, DEFINING, Name, Statement};
+use crate::catalog::TableName;
 
 const TABLE: [&str; 4] = ["TABLE", "TABLES", "VIEW", "SEQUENCE"];
 const PROGRAM: [&str; 6] = ["PROCEDURE", "FUNCTION", "EVENT", "PACKAGE", "LIBRARY", "TRIGGER"];
@@ -8,7 +9,50 @@ const INDEX: [&str; 5] = ["INDEX", "UNIQUE", "FULLTEXT", "SPATIAL", "VECTOR"];
 /// Verbs with a list of tables.
 const LISTING: [&str; 6] = ["DROP", "RENAME", "ANALYZE", "OPTIMIZE", "REPAIR", "FLUSH"];
 
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+impl Name {
+    pub(crate) fn qualified(&self, default_database: &str) -> TableName {
+        let database = self.database.as_deref();
+        (text(database.unwrap_or(default_database.as_bytes())), text(&self.name))
+    }
+}
+
 impl Statement<'_> {
+    /// Those that are known, in the statement's order.
+    pub(crate) fn tables(&self, default_database: &str) -> Vec<TableName> {
+        let mut names = self.subjects().unwrap_or_default();
+        names.retain(|name| !name.name.is_empty());
+        names.sort_by_key(|name| name.at.start);
+        names.iter().map(|name| name.qualified(default_database)).collect()
+    }
+
+    /// For DDL of a database.
+    pub(crate) fn database(&self, default_database: &str) -> Option<String> {
+        let at = self.object + 1;
+        let is_unnamed = self.is(at, &["DEFAULT", "CHARACTER", "CHARSET", "COLLATE"])
+            || self.are(at, &["READ", "ONLY"])
+            || self.is(at, &["COMMENT", "ENCRYPTION"]) && (at + 2..=at + 3).contains(&self.len());
+        let name =
+            if is_unnamed { default_database.to_owned() } else { text(&self.object_name().name) };
+        self.does(&DEFINING, &DATABASE).then_some(name)
+    }
+
+    pub(crate) fn drops_database(&self) -> bool {
+        self.does(&["DROP"], &DATABASE)
+            || self.does(&["CREATE"], &DATABASE) && self.has_modifier("REPLACE")
+    }
+
+    /// The table after LIKE in a CREATE TABLE that is not temporary.
+    pub(crate) fn model(&self) -> Option<Name> {
+        let body = self.object_name().at.end;
+        let at = body + usize::from(self.is_symbol(body, b'('));
+        let creates = self.does(&["CREATE"], &["TABLE"]) && !self.has_modifier("TEMPORARY");
+        (creates && self.is(at, &["LIKE"])).then(|| self.name(at + 1))
+    }
+
     /// Whether it may concern a table that `wanted` accepts. That gets the database, if the statement names it, and the
     /// table, which is empty for a stored program. True for databases, tablespaces, DML and unknown statements.
     pub(crate) fn concerns(&self, wanted: impl Fn(Option<&[u8]>, &[u8]) -> bool) -> bool {

@@ -9,9 +9,8 @@ use wal::{Epoch, LogReader, Lsn};
 use super::history::{Seen, read};
 use super::record;
 use super::tracked::{Tracked, is_conditional};
-use crate::apply::sql::effect::{Ddl, Effect};
 use crate::feed::monitor::Monitor;
-use crate::schema::{self, TableName};
+use crate::schema::{self, Ddl, Effect, TableName};
 
 /// What a record does to a table.
 #[derive(Debug, Clone, PartialEq, Eq)]

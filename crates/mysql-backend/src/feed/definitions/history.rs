@@ -7,11 +7,10 @@ use plimsoll_mysql::binlog::{Event, begins_transaction, gap};
 use plimsoll_mysql::changes::{self, Change, Changes, DeclaredColumns, Table};
 use wal::{Body, LogReader, Lsn, TransactionClass};
 
-use crate::apply::sql::effect::Ddl;
 use crate::feed::Error;
 use crate::feed::monitor::Monitor;
 use crate::feed::xa::dialect_at;
-use crate::schema;
+use crate::schema::{self, Ddl};
 
 #[derive(Debug)]
 struct NoRows;

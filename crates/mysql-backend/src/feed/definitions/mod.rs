@@ -39,8 +39,8 @@ use self::server::Server;
 pub use self::tracked::Tracked;
 use super::Tables;
 use super::monitor::Monitor;
-use crate::apply::sql::effect::{Ddl, DeclaredType, Effect, TableName};
-use crate::schema::{self, Context, Kind};
+use crate::catalog::TableName;
+use crate::schema::{self, Context, Ddl, Effect, Kind};
 
 /// An answer that was given without the server that it needed is withdrawn after so long.
 const PROVISIONAL_FOR: Duration = Duration::from_secs(1);
@@ -199,21 +199,15 @@ impl Definitions {
     }
 
     /// The type that the column had at the position. `column` is `@n` if the binlog has no names.
-    pub(super) fn declared(&self, table: &TableName, column: &str) -> Option<DeclaredType> {
-        Some(match self.with(|lookup| lookup.kind(&table.0, &table.1, column))?? {
-            Kind::Uuid => DeclaredType::Uuid,
-            Kind::Inet4 => DeclaredType::Inet4,
-            Kind::Inet6 => DeclaredType::Inet6,
-            Kind::Time(digits) | Kind::Datetime(digits) | Kind::Timestamp(digits) => {
-                DeclaredType::Temporal(digits)
-            }
-            _ => DeclaredType::Other,
-        })
+    pub(super) fn declared(&self, table: &TableName, column: &str) -> Option<Kind> {
+        self.with(|lookup| lookup.kind(&table.0, &table.1, column))?
     }
 
     fn digits(&self, database: &str, table: &str, column: &str) -> Option<u8> {
         match self.declared(&(database.to_owned(), table.to_owned()), column) {
-            Some(DeclaredType::Temporal(digits)) => Some(digits),
+            Some(Kind::Time(digits) | Kind::Datetime(digits) | Kind::Timestamp(digits)) => {
+                Some(digits)
+            }
             _ => {
                 self.with(|lookup| lookup.missed = self.server.is_unreachable());
                 None

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::{Answer, Ask, Question};
-use crate::apply::sql::effect::{Ddl, Effect};
+use crate::schema::{Ddl, Effect};
 
 /// After a failed attempt no server is asked for this long, since each attempt may wait for a timeout.
 const RETRY_AFTER: Duration = Duration::from_secs(60);

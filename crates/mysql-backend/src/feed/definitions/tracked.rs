@@ -13,13 +13,12 @@ use wal::{LogReader, Lsn};
 
 use super::history::{Seen, read};
 use super::record;
-use crate::apply::sql::effect::{Ddl, Effect};
 use crate::feed::Error;
 use crate::feed::monitor::Monitor;
 use crate::feed::xa::dialect_at;
 use crate::gtids::lookup::back;
 use crate::schema::{
-    self, Context, Doubt, Export, ExportedTable, ForeignKey, Schema, Table, TableName,
+    self, Context, Ddl, Doubt, Effect, Export, ExportedTable, ForeignKey, Schema, Table, TableName,
     has_unknown_labels, is_system_database,
 };
 

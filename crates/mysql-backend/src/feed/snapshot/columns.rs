@@ -4,31 +4,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use plimsoll_mysql::changes::selected::{Declared, Forms, Selected};
-use plimsoll_mysql::server::{Row, Session, text};
+use plimsoll_mysql::server::{Session, text};
 
+use crate::catalog;
 use crate::feed::sql::Catalog;
 use crate::snapshot::{Column, Error, SYSTEM_DATABASES, Table};
-
-type ByTable<T> = HashMap<(String, String), T>;
-
-/// The rows of a query that starts with a table's database and name.
-async fn by_table(session: &mut Session, sql: String) -> Result<ByTable<Vec<Row>>, Error> {
-    let mut tables: ByTable<Vec<Row>> = HashMap::new();
-    for row in session.rows(sql).await? {
-        tables.entry((text(&row, 0), text(&row, 1))).or_default().push(row);
-    }
-    Ok(tables)
-}
-
-/// The columns of all tables, in order.
-pub(super) async fn columns(session: &mut Session) -> Result<ByTable<Vec<Row>>, Error> {
-    let sql = format!(
-        "SELECT TABLE_SCHEMA,TABLE_NAME,COLUMN_NAME,LOWER(DATA_TYPE),COLUMN_TYPE,CHARACTER_SET_NAME,COLUMN_KEY,\
-         GENERATION_EXPRESSION FROM information_schema.COLUMNS WHERE TABLE_SCHEMA NOT IN {SYSTEM_DATABASES} \
-         ORDER BY ORDINAL_POSITION"
-    );
-    by_table(session, sql).await
-}
 
 /// Makes each table select what its [`Selected`] converts, which comes with the columns' SQL types. Also returns the columns that SQL writes differently.
 pub(super) async fn select(
@@ -40,8 +20,10 @@ pub(super) async fn select(
         "SELECT TABLE_SCHEMA,TABLE_NAME,INDEX_NAME,COLUMN_NAME FROM information_schema.STATISTICS \
          WHERE NON_UNIQUE=0 AND TABLE_SCHEMA NOT IN {SYSTEM_DATABASES} ORDER BY SEQ_IN_INDEX"
     );
-    let (columns, keys) = (columns(session).await?, by_table(session, keys).await?);
-    let (mut selected, mut special) = (Vec::new(), ByTable::new());
+    let columns =
+        catalog::columns(session, &format!("TABLE_SCHEMA NOT IN {SYSTEM_DATABASES}")).await?;
+    let keys = catalog::by_table(session, keys, |row| (text(row, 2), text(row, 3))).await?;
+    let (mut selected, mut special) = (Vec::new(), HashMap::new());
     for table in tables {
         table.check_supported()?;
         let (name, quoted) = ((table.database.clone(), table.name.clone()), table.quoted());
@@ -52,13 +34,13 @@ pub(super) async fn select(
             return Err(refused("SQL cannot write the history of a system-versioned table"));
         }
         let gone = || Error::Changed(format!("table {quoted} was dropped"));
-        let rows = columns.get(&name).ok_or_else(gone)?;
-        let declared = declared(table, rows);
-        let key = key(&declared, rows, keys.get(&name).map_or(&[], Vec::as_slice));
+        let listed = columns.get(&name).ok_or_else(gone)?;
+        let declared = declared(table, listed);
+        let key = key(&declared, listed, keys.get(&name).map_or(&[], Vec::as_slice));
         let reader =
             Selected::new(name.clone(), &declared, key, forms).map_err(|why| refused(&why))?;
         replace_columns(table, reader.expressions());
-        special.insert(name, rows.iter().filter_map(special_kind).collect::<Vec<_>>());
+        special.insert(name, listed.iter().filter_map(special_kind).collect::<Vec<_>>());
         selected.push((reader, declared.iter().map(|it| it.sql_type(forms.mariadb)).collect()));
     }
     let catalog: Catalog = Arc::new(move |table| {
@@ -68,17 +50,8 @@ pub(super) async fn select(
 }
 
 /// With generated columns, which the binlog has too.
-pub(super) fn declared(table: &Table, rows: &[Row]) -> Vec<Declared> {
-    let listed = rows.iter().map(|row| {
-        let [name, data_type, column_type, charset] = std::array::from_fn(|at| text(row, at + 2));
-        Declared {
-            name,
-            data_type,
-            column_type,
-            charset: Some(charset).filter(|name| !name.is_empty()),
-        }
-    });
-    let mut declared: Vec<Declared> = listed.collect();
+pub(super) fn declared(table: &Table, listed: &[catalog::Column]) -> Vec<Declared> {
+    let mut declared: Vec<Declared> = listed.iter().map(|it| it.declared.clone()).collect();
     // The undeclared period of a system-versioned table.
     for Column { name, data_type, column_type, charset, .. } in table.columns.iter().cloned() {
         if declared.iter().all(|column| column.name != name) {
@@ -88,16 +61,18 @@ pub(super) fn declared(table: &Table, rows: &[Row]) -> Vec<Declared> {
     declared
 }
 
-/// The primary key, or the unique key that the server uses in its place, in the key's order.
-fn key(declared: &[Declared], columns: &[Row], unique: &[Row]) -> Vec<usize> {
+/// The primary key, or the unique key that the server uses in its place, in the key's order. `unique` has index and column.
+fn key(
+    declared: &[Declared],
+    columns: &[catalog::Column],
+    unique: &[(String, String)],
+) -> Vec<usize> {
     let mut indexes: BTreeMap<_, Vec<usize>> = BTreeMap::new();
-    for row in unique {
-        let (index, column) = (text(row, 2), text(row, 3));
-        let position = declared.iter().position(|declared| declared.name == column);
+    for (index, column) in unique {
+        let position = declared.iter().position(|declared| declared.name == *column);
         indexes.entry((index != "PRIMARY", index)).or_default().extend(position);
     }
-    let marked: Vec<usize> =
-        (0..columns.len()).filter(|&at| text(&columns[at], 6) == "PRI").collect();
+    let marked: Vec<usize> = (0..columns.len()).filter(|&at| columns[at].is_primary).collect();
     let is_it = |parts: &Vec<usize>| {
         parts.len() == marked.len() && parts.iter().all(|at| marked.contains(at))
     };
@@ -125,7 +100,8 @@ pub(super) fn replace_columns(table: &mut Table, expressions: &[String]) {
 }
 
 /// As a row of [`crate::feed::sql::LIST`].
-fn special_kind(row: &Row) -> Option<(String, String)> {
-    let kind = if text(row, 7).is_empty() { text(row, 3) } else { "generated".to_owned() };
-    ["generated", "uuid", "inet4", "inet6"].contains(&kind.as_str()).then(|| (text(row, 2), kind))
+fn special_kind(column: &catalog::Column) -> Option<(String, String)> {
+    let Declared { name, data_type, .. } = &column.declared;
+    let kind = if column.generation.is_empty() { data_type.as_str() } else { "generated" };
+    ["generated", "uuid", "inet4", "inet6"].contains(&kind).then(|| (name.clone(), kind.to_owned()))
 }

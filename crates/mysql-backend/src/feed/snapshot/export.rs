@@ -50,7 +50,8 @@ async fn tables(
     triggers: &[Row],
 ) -> Result<Vec<ExportedTable>, Error> {
     let triggered: HashSet<_> = triggers.iter().map(|row| (text(row, 1), text(row, 2))).collect();
-    let listed = columns::columns(session).await?;
+    let theirs = format!("TABLE_SCHEMA NOT IN {SYSTEM_DATABASES}");
+    let listed = crate::catalog::columns(session, &theirs).await?;
     let mut tables = Vec::new();
     for table in &catalog.tables {
         let name = (table.database.clone(), table.name.clone());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use wal::{LogReader, Lsn};
 
 use super::{CatchUp, Cursor, Options};
-use crate::apply::sql::effect::TableName;
+use crate::catalog::TableName;
 use crate::feed::cascades::Reach;
 use crate::feed::definitions::scan;
 use crate::feed::monitor::Monitor;

@@ -13,6 +13,8 @@ use crate::schema::{Doubt, TableName};
 /// The server does not run the clauses in order: each refers to the table as it was before the statement.
 #[derive(Debug, Clone, Default)]
 pub struct Alteration {
+    /// In the order of the text, also from clauses whose rest is not understood.
+    pub column_names: Vec<ColumnNames>,
     /// ADD, MODIFY and CHANGE.
     pub columns: Vec<ColumnChange>,
     /// Old name, new name, and IF EXISTS, as in the next.
@@ -37,6 +39,13 @@ pub struct Alteration {
     pub may_rename: bool,
     /// How many clauses and options there are.
     pub count: usize,
+}
+
+/// Of a column that is added, changed, renamed or dropped, in lower case.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ColumnNames {
+    pub old: Option<String>,
+    pub new: Option<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -127,6 +136,11 @@ pub fn create_index(
 }
 
 impl Alteration {
+    fn note(&mut self, old: Option<&str>, new: Option<&str>) {
+        let (old, new) = (old.map(str::to_lowercase), new.map(str::to_lowercase));
+        self.column_names.push(ColumnNames { old, new });
+    }
+
     fn clause(&mut self, sql: &mut Cursor<'_>, session: &Session) -> Option<()> {
         if sql.attempt(|sql| self.partitions(sql, session)).is_some() {
             Some(())
@@ -166,20 +180,45 @@ impl Alteration {
             self.options.versioned = true;
             return Some(());
         }
-        if key::starts_key(sql) {
-            self.keys.push(key::key(sql)?);
-            return Some(());
-        }
         sql.eat("COLUMN");
         let conditional = sql.eat("IF NOT EXISTS");
-        if !sql.at(b'(') {
-            return self.column(sql, session, None, conditional);
+        match sql.at(b'(') {
+            true => self.add_list(sql, session, conditional),
+            false => self.add_one(sql, session, conditional),
         }
-        let item = |sql: &mut Cursor<'_>| match key::starts_key(sql) {
+    }
+
+    /// Columns and keys in parentheses, as in CREATE TABLE. Reads all, but leaves `sql` at the first fault.
+    pub fn add_list(
+        &mut self,
+        sql: &mut Cursor<'_>,
+        session: &Session,
+        conditional: bool,
+    ) -> Option<()> {
+        let mut unknown = None;
+        let list = sql.tuple(|sql| {
+            let start = sql.clone();
+            if self.add_one(sql, session, conditional).is_none() || !sql.at_item_end() {
+                unknown.get_or_insert(std::mem::replace(sql, start));
+                sql.skip_item();
+            }
+            Some(())
+        });
+        let Some(unknown) = unknown else { return list.map(drop) };
+        *sql = unknown;
+        None
+    }
+
+    fn add_one(
+        &mut self,
+        sql: &mut Cursor<'_>,
+        session: &Session,
+        conditional: bool,
+    ) -> Option<()> {
+        match key::starts_key(sql) {
             true => key::key(sql).map(|key| self.keys.push(key)),
             false => self.column(sql, session, None, conditional),
-        };
-        sql.tuple(item).map(drop)
+        }
     }
 
     fn column(
@@ -189,6 +228,8 @@ impl Alteration {
         old_name: Option<String>,
         conditional: bool,
     ) -> Option<()> {
+        let name = column_name(&mut sql.clone())?;
+        self.note(old_name.as_deref().or(conditional.then_some(name.as_str())), Some(&name));
         let spec = column(sql, session)?;
         let position = match sql.eat("AFTER") {
             true => Some(Position::After(sql.name()?)),
@@ -221,7 +262,11 @@ impl Alteration {
             }
         };
         let if_exists = sql.eat("IF EXISTS");
-        self.drops.push((what, column_name(sql)?, if_exists));
+        let name = column_name(sql)?;
+        if what == Dropped::Column {
+            self.note(Some(&name), None);
+        }
+        self.drops.push((what, name, if_exists));
         sql.eat_any(&["RESTRICT", "CASCADE"]);
         Some(())
     }
@@ -246,19 +291,21 @@ impl Alteration {
     }
 
     fn rename(&mut self, sql: &mut Cursor<'_>, session: &Session) -> Option<()> {
-        let list = if sql.eat("COLUMN") {
-            &mut self.renamed_columns
-        } else if sql.eat_any(&["INDEX", "KEY"]) {
-            &mut self.renamed_indexes
-        } else {
+        let is_column = sql.eat("COLUMN");
+        if !is_column && !sql.eat_any(&["INDEX", "KEY"]) {
             let _ = sql.eat_any(&["TO", "AS"]) || sql.eat_symbol(b'=');
             self.rename_to = Some(sql.table_name(session)?);
             return Some(());
-        };
+        }
         let if_exists = sql.eat("IF EXISTS");
-        let old = sql.name()?;
+        let old = column_name(sql)?;
         sql.expect("TO")?;
-        list.push((old, sql.name()?, if_exists));
+        let new = column_name(sql)?;
+        if is_column {
+            self.note(Some(&old), Some(&new));
+        }
+        let list = if is_column { &mut self.renamed_columns } else { &mut self.renamed_indexes };
+        list.push((old, new, if_exists));
         Some(())
     }
 

@@ -137,11 +137,12 @@ impl ColumnSpec {
     }
 }
 
-/// A column's name, possibly after that of its table.
+/// A column's name, possibly after that of its table. Under `SET STATEMENT sql_mode`, a quoted name can look like a string.
 pub fn column_name(sql: &mut Cursor<'_>) -> Option<String> {
-    let mut name = sql.name()?;
+    sql.eat_symbol(b'.');
+    let mut name = sql.name_or_string()?;
     while sql.eat_symbol(b'.') {
-        name = sql.name()?;
+        name = sql.name_or_string()?;
     }
     Some(name)
 }

@@ -18,8 +18,8 @@ impl TableSyntax for Cursor<'_> {
     }
 
     fn skip_wait(&mut self) {
-        if self.eat("WAIT") {
-            super::literal::number(self);
+        if self.eat("WAIT") && super::literal::number(self).is_none() {
+            self.advance();
         }
         self.eat("NOWAIT");
     }

@@ -11,7 +11,9 @@ mod options;
 mod partition;
 mod table;
 
-pub use alter::{Alteration, ColumnChange, Dropped, Exchange, Position, alteration, create_index};
+pub use alter::{
+    Alteration, ColumnChange, ColumnNames, Dropped, Exchange, Position, alteration, create_index,
+};
 pub use cursor::TableSyntax;
 pub use data_type::{fit_varchar, sequence_type};
 pub use key::{ForeignKeySpec, IndexSpec, Key};

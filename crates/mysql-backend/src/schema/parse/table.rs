@@ -1,8 +1,7 @@
 //! What follows the name in CREATE TABLE.
 
-use super::column::{ColumnSpec, column};
-use super::key::{Key, key, starts_key};
-use super::{Cursor, Options};
+use super::column::ColumnSpec;
+use super::{Alteration, Cursor, Key, Options};
 use crate::schema::Partitioning;
 use crate::schema::session::Session;
 
@@ -17,17 +16,10 @@ pub struct TableBody {
 }
 
 pub fn table_body(sql: &mut Cursor<'_>, session: &Session) -> Option<TableBody> {
-    let mut body = TableBody::default();
-    sql.tuple(|sql| {
-        if starts_key(sql) {
-            body.keys.push(key(sql)?);
-        } else {
-            let column = column(sql, session)?;
-            body.keys.extend(column.keys.iter().cloned());
-            body.columns.push(column);
-        }
-        Some(())
-    })?;
+    let mut all = Alteration::default();
+    all.add_list(sql, session, false)?;
+    let columns = all.columns.into_iter().map(|column| column.spec).collect();
+    let mut body = TableBody { columns, keys: all.keys, ..TableBody::default() };
     // MySQL logs CREATE TABLE … SELECT with START TRANSACTION.
     while !sql.at_end() && !sql.is("PARTITION BY") {
         let known = sql.eat_symbol(b',')

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use plimsoll_mysql::changes::{Row, RowChange, Value};
 
-use crate::apply::sql::effect::TableName;
+use crate::catalog::TableName;
 
 /// The known values of a row, by column. A partial image lacks some.
 pub(super) type Values = Vec<(usize, Value)>;

@@ -9,7 +9,7 @@ use plimsoll_mysql::changes::{self, DeclaredColumns, Detail, Value};
 use plimsoll_mysql::server::{self, Session, quote, quote_bytes, text};
 
 use super::history::{RowStates, Values};
-use crate::apply::sql::effect::TableName;
+use crate::catalog::{self, TableName};
 use crate::schema::{self, Context, ForeignKey, IndexKind, Kind, RowDefinition};
 use crate::table_sql::column::quoted;
 
@@ -33,22 +33,7 @@ impl Probe {
     ) -> Result<Option<Probe>, server::Error> {
         let shown = format!("SHOW CREATE TABLE {}.{}", quoted(&name.0), quoted(&name.1));
         let Some(shown) = unless_refused(session.row(shown).await)? else { return Ok(None) };
-        let listed = format!(
-            "SELECT COLUMN_NAME,LOWER(DATA_TYPE),COLUMN_TYPE,CHARACTER_SET_NAME FROM information_schema.COLUMNS \
-             WHERE TABLE_SCHEMA={} AND TABLE_NAME={} ORDER BY ORDINAL_POSITION",
-            quote(&name.0),
-            quote(&name.1)
-        );
-        let declared = |row| {
-            let [name, data_type, column_type, charset] = std::array::from_fn(|at| text(row, at));
-            Declared {
-                name,
-                data_type,
-                column_type,
-                charset: Some(charset).filter(|it| !it.is_empty()),
-            }
-        };
-        let declared: Vec<Declared> = session.rows(listed).await?.iter().map(declared).collect();
+        let declared = catalog::columns_of(session, &name.0, &name.1).await?;
         Ok(Probe::new(name, &text(&shown, 1), &declared))
     }
 

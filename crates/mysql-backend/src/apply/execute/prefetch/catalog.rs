@@ -4,8 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use plimsoll_mysql::server::{self, Row, Session, quote, text};
+use plimsoll_mysql::changes::selected::Declared;
+use plimsoll_mysql::server::{self, Row, Session, text};
 use plimsoll_mysql::sql::quoted;
+
+use crate::catalog;
 
 /// Tables remembered (I14). All are forgotten when there are more.
 const TABLES_MAX: usize = 4096;
@@ -69,38 +72,32 @@ async fn load(
     database: &str,
     table: &str,
 ) -> Result<Indexes, server::Error> {
-    let filter =
-        format!("WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}", quote(database), quote(table));
+    let filter = format!("WHERE {}", catalog::only(database, table));
     let engine = session.value(format!("SELECT ENGINE FROM information_schema.TABLES {filter}"));
     if engine.await?.as_deref() != Some("InnoDB") {
         return Ok(Indexes::default());
     }
-    let columns = format!(
-        "SELECT COLUMN_NAME, COLUMN_TYPE LIKE '%int% unsigned%', CHARACTER_SET_NAME \
-         FROM information_schema.COLUMNS {filter} ORDER BY ORDINAL_POSITION"
-    );
+    let columns = catalog::columns_of(session, database, table).await?;
     let parts = format!(
         "SELECT INDEX_NAME, NON_UNIQUE, COLUMN_NAME FROM information_schema.STATISTICS {filter} \
          AND INDEX_TYPE = 'BTREE' ORDER BY INDEX_NAME, SEQ_IN_INDEX"
     );
-    let (columns, parts) = (session.rows(columns).await?, session.rows(parts).await?);
+    let parts = session.rows(parts).await?;
     Ok(indexes(&format!("{}.{}", quoted(database), quoted(table)), &columns, &parts))
 }
 
-/// The indexes in which a row's entry can be looked up, from the results of the two queries above.
-pub fn indexes(table: &str, columns: &[Row], parts: &[Row]) -> Indexes {
+/// The indexes in which a row's entry can be looked up, from the columns and the rows of the query above.
+pub fn indexes(table: &str, columns: &[Declared], parts: &[Row]) -> Indexes {
     // `None` for an expression or a hidden column.
     let column = |part: &Row| {
-        let position = columns.iter().position(|column| text(column, 0) == text(part, 2))?;
+        let position = columns.iter().position(|column| column.name == text(part, 2))?;
         let column = &columns[position];
-        let is_word = |name: &String| {
-            !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric())
-        };
+        let is_word = |name: &String| name.bytes().all(|byte| byte.is_ascii_alphanumeric());
         Some(KeyColumn {
             position,
-            name: quoted(&text(column, 0)),
-            unsigned: text(column, 1) == "1",
-            charset: Some(text(column, 2)).filter(is_word),
+            name: quoted(&column.name),
+            unsigned: column.data_type.ends_with("int") && column.column_type.contains(" unsigned"),
+            charset: column.charset.clone().filter(is_word),
         })
     };
     let primary_key: Vec<&Row> = parts.iter().filter(|part| text(part, 0) == "PRIMARY").collect();
@@ -135,11 +132,15 @@ pub(super) mod tests {
 
     /// Indexes of a table with the columns `id` (unsigned), `k` and `a`b` (latin1).
     pub fn sample(parts: &[[&str; 3]]) -> Indexes {
-        indexes(
-            "t",
-            &rows(&[["id", "1", ""], ["k", "0", ""], ["a`b", "0", "latin1"]]),
-            &rows(parts),
-        )
+        let column = |(name, column_type, charset): (&str, &str, Option<&str>)| Declared {
+            name: name.to_owned(),
+            data_type: column_type.replace(" unsigned", ""),
+            column_type: column_type.to_owned(),
+            charset: charset.map(str::to_owned),
+        };
+        let all =
+            [("id", "int unsigned", None), ("k", "int", None), ("a`b", "text", Some("latin1"))];
+        indexes("t", &all.map(column), &rows(parts))
     }
 
     fn described(parts: &[[&str; 3]]) -> Vec<String> {
