@@ -190,6 +190,7 @@ mod tests {
             ("ALTER TABLE t ADD (a HYPERINT, b INT), DROP c", ">a, >b, c>"),
             ("ALTER TABLE t CHANGE a b HYPERINT, CHANGE c d INT SPARKLING", "a>b, c>d"),
             ("ALTER TABLE t SHUFFLE (a, b), RENAME COLUMN a TO b", "a>b"),
+            ("ALTER TABLE t UPGRADE PARTITIONING, CHANGE a b INT", "a>b"),
             ("ALTER TABLE t WAIT 0x1 CHANGE a b INT", "a>b"),
             ("ALTER TABLE t CHANGE .a d.t.b INT", "a>b"),
             // SET STATEMENT can log another sql_mode than the one that the text was read in.

@@ -168,10 +168,9 @@ impl Alteration {
         } else if sql.eat("ORDER BY") {
             sql.list(|sql| column_name(sql).map(|_| sql.eat_any(&["ASC", "DESC"]))).map(drop)
         } else {
-            let keys = sql.eat_any(&["FORCE", "DISABLE KEYS", "ENABLE KEYS"]);
-            let validation = sql.eat_any(&["WITH VALIDATION", "WITHOUT VALIDATION"]);
-            let secondary = sql.eat_any(&["SECONDARY_LOAD", "SECONDARY_UNLOAD"]);
-            if keys || validation || secondary { Some(()) } else { self.options.read(sql) }
+            let keys = sql.eat_any(&["FORCE", "DISABLE|ENABLE KEYS", "WITH|WITHOUT VALIDATION"]);
+            let other = sql.eat_any(&["SECONDARY_LOAD|SECONDARY_UNLOAD", "UPGRADE PARTITIONING"]);
+            if keys || other { Some(()) } else { self.options.read(sql) }
         }
     }
 
@@ -311,14 +310,9 @@ impl Alteration {
 
     /// A clause on partitions or tablespaces. It is the statement's last.
     fn partitions(&mut self, sql: &mut Cursor<'_>, session: &Session) -> Option<()> {
-        #[rustfmt::skip]
-        const NO_EFFECT: &[&str] = &[
-            "COALESCE PARTITION", "OPTIMIZE PARTITION", "ANALYZE PARTITION", "CHECK PARTITION",
-            "UPGRADE PARTITIONING",
-        ];
         if sql.eat_any(&["DISCARD TABLESPACE", "IMPORT TABLESPACE"]) {
             self.doubts.push((Doubt::Rows, "its tablespace is replaced"));
-        } else if !sql.eat_any(NO_EFFECT) {
+        } else if !sql.eat("COALESCE|OPTIMIZE|ANALYZE|CHECK PARTITION") {
             self.partitions = Some(self.maintenance(sql, session)?);
         }
         while !sql.at_end() {
