@@ -1,6 +1,7 @@
 //! A `plimsoll tail --source` or `plimsoll mirror` of a user who has no configuration.
 
 use std::fs::{self, File};
+use std::io::{PipeReader, PipeWriter};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
@@ -21,6 +22,8 @@ pub struct Job {
     home: TempDir,
     /// The size of a tmpfs that each run gets for its state.
     disk: Option<&'static str>,
+    /// Standard output of the next run, instead of a file.
+    pipe: Option<PipeWriter>,
     runs: usize,
     process: Option<Child>,
 }
@@ -44,16 +47,30 @@ impl Job {
     /// With its state on a file system of this size.
     pub fn on_disk(line: &str, size: &'static str) -> Result<Job> {
         require_mounts()?;
-        Job::with(line, server_directory()?, Some(size))
+        Job::with(line, server_directory()?, Some(size), None)
+    }
+
+    /// Its first run prints into the pipe. `disk` is as in [`Job::on_disk`].
+    pub fn piped(line: &str, disk: Option<&'static str>) -> Result<(Job, PipeReader)> {
+        if disk.is_some() {
+            require_mounts()?;
+        }
+        let (reader, writer) = std::io::pipe()?;
+        Ok((Job::with(line, server_directory()?, disk, Some(writer))?, reader))
     }
 
     pub fn in_home(line: &str, home: TempDir) -> Result<Job> {
-        Job::with(line, home, None)
+        Job::with(line, home, None, None)
     }
 
-    fn with(line: &str, home: TempDir, disk: Option<&'static str>) -> Result<Job> {
+    fn with(
+        line: &str,
+        home: TempDir,
+        disk: Option<&'static str>,
+        pipe: Option<PipeWriter>,
+    ) -> Result<Job> {
         let arguments = line.split_whitespace().map(str::to_owned).collect();
-        let mut job = Job { arguments, home, disk, runs: 0, process: None };
+        let mut job = Job { arguments, home, disk, pipe, runs: 0, process: None };
         job.start()?;
         Ok(job)
     }
@@ -71,7 +88,7 @@ impl Job {
         command.envs([("PLIMSOLL_PASSWORD", PASSWORD), ("PGPASSWORD", Standalone::PASSWORD)]);
         command.envs(std::env::var_os("PLIMSOLL_LOG").map(|filter| ("PLIMSOLL_LOG", filter)));
         let out = File::options().create(true).append(true).open(self.file("out", self.runs))?;
-        command.stdin(Stdio::null()).stdout(out);
+        command.stdin(Stdio::null()).stdout(self.pipe.take().map_or(Stdio::from(out), Stdio::from));
         command.stderr(File::create(self.file("err", self.runs))?);
         end_with_this_thread(&mut command);
         self.process = Some(command.spawn()?);
@@ -160,7 +177,11 @@ impl Job {
 
     /// The default state directory.
     pub fn state(&self) -> Result<PathBuf> {
-        let mut all = fs::read_dir(self.home.path().join(".local/state/plimsoll"))?;
+        // Only the process sees its own disk.
+        let process = self.process.as_ref().filter(|_| self.disk.is_some());
+        let root = process.map(|it| format!("/proc/{}/root", it.id())).unwrap_or_default();
+        let home = self.home.path().display();
+        let mut all = fs::read_dir(format!("{root}{home}/.local/state/plimsoll"))?;
         Ok(all.next().context("no state directory")??.path())
     }
 

@@ -14,6 +14,7 @@ mod released;
 mod scope;
 mod server;
 mod small_disk;
+mod stalled;
 mod unlogged;
 mod urls;
 mod workload;

@@ -356,9 +356,11 @@ impl Snapshot {
         let sql = format!("{sql};{RELEASE}");
         let (finished, interrupted) = (CancellationToken::new(), CancellationToken::new());
         scan.table.zone.enter(&mut self.session, &mut self.in_default_zone).await?;
-        self.reading = true;
         let table = scan.table.quoted();
-        self.kept_locks.iter().try_for_each(|locks| locks.add(&table))?;
+        if let Some(locks) = &mut self.kept_locks {
+            locks.add(&table).await?;
+        }
+        self.reading = true;
         let (session, second) = self.sessions();
         let id = session.id();
         let reading = async {

@@ -138,7 +138,9 @@ impl Reading {
 
     async fn rows_of(&mut self, table: &Table, sql: String) -> Result<Vec<Row>, Error> {
         let name = format!("{}.{}", quoted(&table.name.schema), quoted(&table.name.name));
-        self.kept_locks.iter().try_for_each(|locks| locks.add(&name))?;
+        if let Some(locks) = &mut self.kept_locks {
+            locks.add(&name).await?;
+        }
         let found = self.session.rows(sql).await;
         self.release_locks().await?;
         found.map_err(|error| error::about(format!("table {}", table.name), error))
