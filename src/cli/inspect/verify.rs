@@ -182,7 +182,7 @@ fn one_round(
     ledger: &mut Ledger,
     progress: &Progress,
 ) -> anyhow::Result<()> {
-    let opened = Opened::open(source, replicas, args.wait).map_err(to_coded)?;
+    let opened = Opened::open(source, replicas, args.wait, progress).map_err(to_coded)?;
     ledger.round(opened.at);
     let catalogs =
         match progress.during("reading the definitions", || opened.catalogs(&args.tables)) {

@@ -43,7 +43,8 @@ impl Cluster {
             self.announce_urls();
         }
         if !layout.bare {
-            let file = layout.conf().join(format!("{}.toml", layout.coordinators[0].process));
+            // An agent's file names the coordinators too, and `doctor` needs its server.
+            let file = layout.conf().join(format!("{}.toml", layout.servers[0].agent.process));
             say!("try: PLIMSOLL_CONFIG={} plimsoll status", file.display());
             say!("dashboard: http://{}/", layout.coordinators[0].http);
         }

@@ -92,6 +92,18 @@ async fn a_sound_cluster_is_good(flavor: Flavor) -> Result<()> {
     }
     // The playground's replicas take packets as large as the source's.
     ensure!(text.matches("is enough for the source's rows").count() == 2, "{text}");
+
+    let announced = wait::until("the playground names a file", SOON, async || {
+        let said = std::fs::read_to_string(play.home().join("playground.log"))?;
+        let (_, rest) = said.split_once("PLIMSOLL_CONFIG=").context("not yet")?;
+        Ok(rest.split_once(" plimsoll ").context("not yet")?.0.to_owned())
+    })
+    .await?;
+    for subcommand in ["status", "doctor"] {
+        let mut command = tokio::process::Command::new(PLIMSOLL);
+        let done = command.arg(subcommand).env("PLIMSOLL_CONFIG", &announced).output().await?;
+        ensure!(done.status.success(), "{subcommand}: {done:?}");
+    }
     play.end().await
 }
 

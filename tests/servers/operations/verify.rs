@@ -20,6 +20,7 @@ on_both_flavors! {
     #[long] equal_under_writes,
     differences_are_named,
     #[same_on_both] nobody_stays_held,
+    #[same_on_both] a_wait_for_a_replica_is_explained,
 }
 
 const SOON: Duration = Duration::from_secs(30);
@@ -464,4 +465,20 @@ async fn ask(server: &Server, id: &str, ask: &Value) -> Result<(u16, String)> {
     let Value::Object(mut body) = ask.clone() else { bail!("no object") };
     body.insert("id".to_owned(), json!(id));
     http::post(&server.agent.http, "/v1/verify", Value::Object(body)).await
+}
+
+async fn a_wait_for_a_replica_is_explained(flavor: Flavor) -> Result<()> {
+    let play = Playground::start_pair(flavor, &[]).await?;
+    let (source, replica) = (play.source()?, play.server("s2")?);
+    sql::run(&source, &["CREATE DATABASE held", "CREATE TABLE held.t (id INT PRIMARY KEY)"])
+        .await?;
+    compare::caught_up(&play).await?;
+    let mut backup = sql::connect(&replica).await?;
+    backup.query_drop("FLUSH TABLES WITH READ LOCK").await?;
+    sql::run(&source, &["INSERT INTO held.t VALUES (1)"]).await?;
+    let done = verify::command(&play, &["--wait", "12"])?.output().await?;
+    let said = String::from_utf8_lossy(&done.stderr);
+    ensure!(said.contains("still waiting up to 12 s for s2 to apply LSN"), "{done:?}");
+    backup.disconnect().await?;
+    play.end().await
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use wal::Lsn;
 
 use super::member::{Failure, Member};
+use super::progress::Progress;
 use crate::explain::Code;
 use crate::verify::{
     Ask, Catalog, Held, ObjectDifference, ObjectKind, Snapshot, Table, TableName, compare,
@@ -48,17 +49,33 @@ pub(super) struct Catalogs {
 
 impl Opened {
     /// Holds the replicas, opens the source's snapshot, brings the replicas there.
-    pub fn open(source: &Member, replicas: Vec<Member>, wait: u64) -> Result<Opened, Failure> {
+    pub fn open(
+        source: &Member,
+        replicas: Vec<Member>,
+        wait: u64,
+        progress: &Progress,
+    ) -> Result<Opened, Failure> {
         let all = replicas.iter().chain([source]).cloned().collect();
         let kept = Keeper::start(all, RENEW);
         let mut left_out = Vec::new();
-        let held = hold(&replicas, READY_WITHIN.min(Duration::from_secs(wait)));
+        let ready_within = READY_WITHIN.min(Duration::from_secs(wait));
+        let held =
+            progress.during("pausing the replicas' appliers", || hold(&replicas, ready_within));
         let held = those_that_did(held, &mut left_out);
         let behind = held.iter().filter_map(|(_, held)| held.at).max();
-        let at = source.ask::<Snapshot>(Ask::SourceSnapshot { behind })?.at;
+        let opening = format!("opening a snapshot at {}", source.name);
+        let at = progress
+            .during(&opening, || source.ask::<Snapshot>(Ask::SourceSnapshot { behind }))?
+            .at;
         let held = held.into_iter().map(|(replica, _)| replica).collect();
         let there = at_once(held, |replica| {
-            replica.ask::<Snapshot>(Ask::ReplicaSnapshot { at, wait_seconds: wait })
+            let waiting = format!(
+                "waiting up to {wait} s for {} to apply LSN {at}: it lags, or a lock such as FLUSH TABLES WITH \
+                 READ LOCK blocks it",
+                replica.name
+            );
+            let ask = Ask::ReplicaSnapshot { at, wait_seconds: wait };
+            progress.during(&waiting, || replica.ask::<Snapshot>(ask))
         });
         let there = those_that_did(there, &mut left_out);
         let replicas = there.into_iter().map(|(replica, _)| replica).collect();
