@@ -212,7 +212,7 @@ impl<S: Source> EpochContext<'_, S> {
                 }
                 _ = heartbeat.tick(), if room => {
                     self.follow_handover(view.borrow().as_ref());
-                    self.heartbeat().await?;
+                    self.idle_heartbeat().await?;
                 }
                 () = self.parts.freshness.closings.asked(), if room => {
                     self.answer_closings().await?;

@@ -153,7 +153,22 @@ impl<S: Source> EpochContext<'_, S> {
         if shipped { Ok(()) } else { self.heartbeat().await }
     }
 
-    pub(super) async fn heartbeat(&mut self) -> Result<(), Error> {
+    /// Once a second without other records. Retention keeps all that follows the last transaction, so the heartbeats of
+    /// an idle source stop before they fill a spool's disk.
+    pub(super) async fn idle_heartbeat(&mut self) -> Result<(), Error> {
+        if self.space.as_mut().is_some_and(|space| space.is_short(self.parts)) {
+            let mut acks = self.parts.shared.ack_state();
+            let released = acks.released.map(|last| last.lsn);
+            let is_idle = released > acks.received.map(|(_, lsn)| lsn);
+            if is_idle && released == self.last_shipped.map(|last| last.lsn) {
+                acks.at = Some(Instant::now());
+                return Ok(());
+            }
+        }
+        self.heartbeat().await
+    }
+
+    async fn heartbeat(&mut self) -> Result<(), Error> {
         // The stamper fills in the timestamp that it closes.
         let closed = Timestamp::from_bits(1).ok_or_else(Error::task_failed)?;
         self.ship(vec![Body::Heartbeat { closed }]).await.map(drop)

@@ -113,6 +113,11 @@ impl Space {
         wait.is_none()
     }
 
+    /// Whether less is free than the spool leaves to others.
+    pub fn is_short(&mut self, parts: &SourceParts) -> bool {
+        self.free(parts) < self.spool.leave_free
+    }
+
     fn free(&mut self, parts: &SourceParts) -> u64 {
         if let Some((free, at)) = self.checked
             && at.elapsed() < CHECK_EVERY
