@@ -1,7 +1,7 @@
 //! `plimsoll tail`: the change feed on standard output.
 //!
 //! The `follower` reads the lines of `schemas/change.md` from `agents`, and gives them to a `sink`: the `printer`, or the
-//! `inlet` of a merge. The `acknowledger` stores a position once `delivery` allows it.
+//! `inlet` of a merge. The `acknowledger` stores a position once `delivery` allows it, or `undelivered` has saved its lines.
 //! Of a script only the start is acknowledged, because only its target knows what it has
 //! applied. After the loss of an agent, the feed continues at the next one, and no line is printed twice.
 
@@ -10,6 +10,7 @@ mod agents;
 mod cluster_threads;
 mod delivery;
 mod follower;
+mod full_disk;
 mod head;
 mod inlet;
 mod merge;
@@ -19,6 +20,7 @@ mod script;
 mod sink;
 mod source;
 mod stdout;
+mod undelivered;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -236,7 +238,7 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         args.agent = find_agents(discovery)?;
     }
     let (agents, printer) =
-        (Agent::remote(client, &args.agent), Printer::new(script, args.snapshot)?);
+        (Agent::remote(client, &args.agent), Printer::new(script, args.snapshot, None)?);
     follower::run(agents, args, printer, String::new()).map(|()| ExitCode::SUCCESS)
 }
 

@@ -1,15 +1,22 @@
 //! `tail --source` and `mirror` keep only the log that their reader needs, and wait before the disk is full.
 
 use std::fs;
+use std::io::{BufRead, BufReader, PipeReader};
+use std::process::Command;
+use std::time::Duration;
+
+use tokio::sync::watch;
 
 use super::commands::has;
 use super::job::Job;
 use super::server::{Kind, Server};
+use crate::support::environment::server_directory;
 use crate::support::operator::SOON;
 use crate::support::postgres::{Role, Standalone};
 use crate::support::{Context, Flavor, Result, Signal, ensure, on_one_flavor, wait};
 
-on_one_flavor!(mariadb, Mariadb, #[long] both_commands_wait_for_space definitions_outlive_their_segment);
+on_one_flavor!(mariadb, Mariadb, #[long] both_commands_wait_for_space definitions_outlive_their_segment
+    #[long] a_pipe_frees_the_log_and_loses_no_line a_script_says_why_it_waits heartbeats_do_not_fill_the_disk);
 
 const SHOP: &str = "CREATE DATABASE shop; \
     CREATE TABLE shop.t (id INT AUTO_INCREMENT PRIMARY KEY, b BLOB); CREATE TABLE shop.marks (id INT PRIMARY KEY)";
@@ -75,5 +82,100 @@ async fn definitions_outlive_their_segment(_: Flavor) -> Result<()> {
     tail.prints(2).await?;
     let changes = tail.changes()?;
     ensure!(changes.iter().any(|change| change["after"]["a"] == 2), "{changes:?}");
+    Ok(())
+}
+
+/// Collects a pipe's lines, and returns a wait for one that contains some words.
+fn read(pipe: PipeReader) -> impl AsyncFn(&str) -> Result<()> {
+    let (sender, printed) = watch::channel(String::new());
+    std::thread::spawn(move || {
+        for line in BufReader::new(pipe).lines().map_while(|line| line.ok()) {
+            sender.send_modify(|all| all.push_str(&line));
+        }
+    });
+    async move |words: &str| {
+        wait::until(words, SOON, async || {
+            ensure!(printed.borrow().contains(words), "it is not printed");
+            Ok(())
+        })
+        .await
+    }
+}
+
+/// A snapshot of 60,000 rows is more than can be saved.
+async fn a_pipe_frees_the_log_and_loses_no_line(_: Flavor) -> Result<()> {
+    let server = Server::start(Kind::Mariadb, 1, "").await?;
+    server.run(SHOP).await?;
+    for (mark, rows) in [(1, 10), (11, 60_000)] {
+        let existing = format!("SELECT seq + {mark}00000 FROM shop.seq_1_to_{rows}");
+        server.run(&format!("TRUNCATE shop.t; INSERT INTO shop.marks {existing}")).await?;
+        let from = format!("mysql://reader@127.0.0.1:{}/shop", server.port);
+        let line = format!("tail --source {from} --tables shop.marks --snapshot");
+        let (mut tail, pipe) = Job::piped(&line, Some("64m"))?;
+        let prints = read(pipe);
+        prints("snapshot_end").await?;
+        let insert = |id: u64| format!("INSERT INTO shop.marks VALUES ({id})");
+        server.run(&insert(mark)).await?;
+        server.run(&vec![fill(2); 40].join(";")).await?;
+        server.run(&insert(mark + 1)).await?;
+        prints(&format!("\"id\":{}}}", mark + 1)).await.with_context(|| tail.said())?;
+
+        // The reader crashes with all lines in its buffer.
+        plimsoll_driver::send(tail.running()?, Signal::Stop)?;
+        let copy = server_directory()?;
+        let state = copy.path().join("state");
+        ensure!(Command::new("cp").arg("-a").arg(tail.state()?).arg(&state).status()?.success());
+        drop(tail);
+        let again = Job::new(&format!("{line} --state-dir {}", state.display()))?;
+        for id in [mark * 100_000 + 1, mark, mark + 1] {
+            again.prints(id).await?;
+        }
+        let changes = again.changes()?;
+        let first = changes.iter().find(|change| change["after"]["id"] == mark);
+        let is_new_snapshot = first.is_some_and(|change| change["snapshot"] == true);
+        ensure!(is_new_snapshot == (rows > 10), "{first:?}");
+    }
+    Ok(())
+}
+
+async fn a_script_says_why_it_waits(_: Flavor) -> Result<()> {
+    let server = Server::start(Kind::Mariadb, 1, "").await?;
+    server.run(SHOP).await?;
+    let line = format!(
+        "tail --source mysql://reader@127.0.0.1:{}/shop --tables shop.marks --snapshot --format sql \
+         --consumer copy --place feed.place",
+        server.port
+    );
+    let (tail, pipe) = Job::piped(&line, Some("64m"))?;
+    read(pipe)("SET foreign_key_checks=1").await?;
+    server.run(&vec![fill(2); 30].join(";")).await?;
+    tail.says("with --from and the token in the --place table").await
+}
+
+/// The disk is short of space from the start.
+async fn heartbeats_do_not_fill_the_disk(_: Flavor) -> Result<()> {
+    let server = Server::start(Kind::Mariadb, 1, "").await?;
+    server.run(SHOP).await?;
+    let line = format!("tail --source mysql://reader@127.0.0.1:{}/shop", server.port);
+    let tail = Job::on_disk(&line, "32m")?;
+    tail.says("following").await?;
+    let folder = tail.state()?.join("agent/log");
+    let log = || -> Result<Vec<Vec<u8>>> {
+        let mut files = Vec::from_iter(fs::read_dir(&folder)?.flatten().map(|file| file.path()));
+        files.retain(|path| path.extension().is_some_and(|it| it == "seg"));
+        files.iter().map(|path| Ok(fs::read(path)?)).collect()
+    };
+    for id in 1..=2 {
+        wait::until("the log stops growing", SOON, async || {
+            let before = log()?;
+            tokio::time::sleep(Duration::from_secs(4)).await;
+            ensure!(!before.is_empty() && before == log()?, "it has grown");
+            Ok(())
+        })
+        .await?;
+        server.run(&format!("INSERT INTO shop.marks VALUES ({id})")).await?;
+        tail.prints(id).await?;
+    }
+    ensure!(!tail.said().contains("PLM"), "{}", tail.said());
     Ok(())
 }

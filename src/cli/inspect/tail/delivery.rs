@@ -61,6 +61,15 @@ impl<P> Delivery<P> {
         self.handled(Instant::now())
     }
 
+    pub fn trailing_bytes(&self) -> u64 {
+        self.trailing_bytes
+    }
+
+    /// How many bytes are delivered, and the last position that is not, with the number of bytes before it.
+    pub fn progress(&self) -> (u64, Option<(&P, u64)>) {
+        (self.handled, self.pending.back().map(|(position, end, _)| (position, *end)))
+    }
+
     fn handled(&mut self, now: Instant) -> Vec<P> {
         let count = self.pending.partition_point(|(_, end, at)| {
             *end <= self.handled

@@ -133,6 +133,7 @@ impl<S: Sink> Tail<S> {
             Ok(chunks) => chunks,
             Err(end) => return Ok(end),
         };
+        self.sink.opened()?;
         if let Some(acknowledger) = self.acknowledger.as_mut().filter(|_| self.whole.is_none()) {
             // Passing a token with `--from` means that the reader has handled everything before it.
             acknowledger.report(self.args.from.clone().filter(|from| is_token(from)))?;

@@ -8,19 +8,42 @@ use super::head::Head;
 use super::script::Script;
 use super::sink::Sink;
 use super::stdout;
+use super::undelivered::Undelivered;
 use crate::explain::{Code, Coded};
 
 pub(super) struct Printer {
-    out: BufWriter<File>,
+    out: BufWriter<Out>,
     /// Only its target knows what it has applied, so no position of a script is delivered.
     script: Option<Script>,
     delivery: Delivery<String>,
     snapshot: Snapshot,
 }
 
+/// Behind the buffer, so that keeping the output costs nothing for each line.
+struct Out {
+    file: File,
+    undelivered: Option<Undelivered>,
+}
+
+impl Write for Out {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let count = self.file.write(bytes)?;
+        self.undelivered.iter().for_each(|it| it.wrote(&bytes[..count]));
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
 impl Printer {
     /// With `is_snapshot`, a script refuses a target that has rows already.
-    pub fn new(mut script: Option<Script>, is_snapshot: bool) -> io::Result<Printer> {
+    pub fn new(
+        mut script: Option<Script>,
+        is_snapshot: bool,
+        undelivered: Option<Undelivered>,
+    ) -> io::Result<Printer> {
         let mut out = if script.is_some() { stdout::buffered()? } else { stdout::for_lines()? };
         if let Some(script) = &mut script {
             script.begin(&mut out)?;
@@ -28,8 +51,11 @@ impl Printer {
                 script.require_new_target(&mut out)?;
             }
         }
-        out.flush()?;
-        Ok(Printer { out, script, delivery: Delivery::to_stdout()?, snapshot: Snapshot::None })
+        let delivery: Delivery<String> = Delivery::to_stdout()?;
+        undelivered.iter().for_each(|it| it.trail_by(delivery.trailing_bytes()));
+        let (capacity, file) = (out.capacity(), out.into_inner()?);
+        let out = BufWriter::with_capacity(capacity, Out { file, undelivered });
+        Ok(Printer { out, script, delivery, snapshot: Snapshot::None })
     }
 }
 
@@ -38,7 +64,24 @@ impl Sink for Printer {
         self.script.is_none()
     }
 
+    fn opened(&mut self) -> io::Result<()> {
+        let Some(undelivered) = &self.out.get_ref().undelivered else { return Ok(()) };
+        let lines = undelivered.take_earlier()?;
+        for line in lines.split_inclusive(|byte| *byte == b'\n') {
+            self.out.write_all(line)?;
+            self.delivery.wrote(line.len());
+            if Head::read(line).is_some_and(|head| head.last) {
+                // The stored position is past it already.
+                self.delivery.reached(String::new());
+            }
+        }
+        self.out.flush()
+    }
+
     fn write(&mut self, head: &Head<'_>, line: &[u8]) -> io::Result<()> {
+        if head.snapshot && head.op == Some("snapshot_start") {
+            self.out.get_ref().undelivered.iter().for_each(Undelivered::snapshot_starts);
+        }
         let op = head.op.filter(|_| head.snapshot && !head.token.is_some_and(is_checkpoint));
         let Some(first) = self.snapshot.take(op, line) else { return Ok(()) };
         match &mut self.script {
@@ -56,7 +99,11 @@ impl Sink for Printer {
 
     fn flush(&mut self) -> io::Result<Option<String>> {
         self.out.flush()?;
-        Ok(self.delivery.delivered().pop())
+        let delivered = self.delivery.delivered().pop().filter(|token| !token.is_empty());
+        match &self.out.get_ref().undelivered {
+            Some(undelivered) => undelivered.flushed(self.delivery.progress(), delivered),
+            None => Ok(delivered),
+        }
     }
 
     fn interrupted(&mut self, why: &str) -> Result<(), Coded> {

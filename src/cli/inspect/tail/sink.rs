@@ -12,6 +12,11 @@ pub(super) trait Sink {
         false
     }
 
+    /// An agent has accepted the feed's options.
+    fn opened(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
     fn write(&mut self, head: &Head<'_>, line: &[u8]) -> io::Result<()>;
 
     /// Called before the follower waits. Returns a token if more lines are delivered now, up to it.

@@ -11,7 +11,7 @@ use plimsoll_node::token::Token;
 use wal::{LogReader, Lsn};
 
 use super::agents::Agent;
-use super::printer::Printer;
+use super::full_disk::FullDisk;
 use super::script::Script;
 use super::{Args, WITHIN, follower};
 use crate::cli::embedded::{Embedded, final_alarm};
@@ -67,23 +67,29 @@ fn with_state_dir(mut error: anyhow::Error, path: &Path) -> anyhow::Error {
     error
 }
 
+/// Fills in the consumer and its start. Returns whether a new one starts with the next change.
+fn choose_start(args: &mut Args, is_sql: bool) -> anyhow::Result<bool> {
+    if !is_sql && args.consumer.is_none() {
+        args.consumer = Some(ConsumerName::new("tail")?);
+    }
+    let starts_now = args.from.is_none() && !args.snapshot;
+    if starts_now {
+        if is_sql {
+            return Err(Usage("--format sql needs --from or --snapshot".to_owned()).into());
+        }
+        // The log begins with the first run.
+        args.from_if_new = Some("earliest".to_owned());
+    }
+    Ok(starts_now)
+}
+
 pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::Result<ExitCode> {
     let url = ExternalUrl::parse(url).map_err(|why| Usage(format!("--source: {why}")))?;
     let is_narrowed = url
         .bound(args.content.tables.iter_mut().chain(&mut args.snapshot_tables))
         .map_err(Usage)?;
     args.content.tables = args.content.tables.or(url.tables());
-    if script.is_none() && args.consumer.is_none() {
-        args.consumer = Some(ConsumerName::new("tail")?);
-    }
-    let starts_now = args.from.is_none() && !args.snapshot;
-    if starts_now {
-        if script.is_some() {
-            return Err(Usage("--format sql needs --from or --snapshot".to_owned()).into());
-        }
-        // The log begins with the first run.
-        args.from_if_new = Some("earliest".to_owned());
-    }
+    let starts_now = choose_start(&mut args, script.is_some())?;
     let source = block_on(Source::inspect(&url, args.embedded.password_file.as_deref()))?;
     source.warn(Verdict::Warning);
     let job = format!("{}\n{}", source.address, url.database.unwrap_or_default());
@@ -98,7 +104,8 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
     let flushed = args.flushed.clone();
     let past_gap = format!("delete {}, and pass --snapshot", state.path.display());
     let (log, waits_until) = (state.log_dir(), Instant::now() + DEFINITIONS_WAIT);
-    let mut feed = Some((Printer::new(script, args.snapshot)?, args));
+    let (mut full_disk, printer) = FullDisk::new(&state.path, &mut args, script)?;
+    let mut feed = Some((printer, args));
     Embedded::start(state, configs, past_gap)?.watch(|cluster, status| {
         let Some(member) = status.members.first().filter(|member| member.live) else {
             return Ok(());
@@ -130,6 +137,7 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
             };
             std::thread::Builder::new().spawn(follow).context("cannot start a thread")?;
         }
+        full_disk.watch(member, cluster.feeds.get());
         if let Some(position) = &member.position {
             cluster.progress(format!("read up to {position}"));
         }

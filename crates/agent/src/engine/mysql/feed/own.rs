@@ -3,9 +3,11 @@
 use axum::extract::Query;
 use axum::http::Uri;
 use bytes::Bytes;
+use plimsoll_replication::report::ConsumerAsk;
 use tokio::runtime::Handle;
 
-use super::request::{Refused, bad};
+use super::request::{Refused, bad, no_answer};
+use super::start::UNFINISHED;
 use crate::engine::mysql::parts::MysqlParts;
 
 /// Its methods block, so call them outside the agent's runtime.
@@ -37,5 +39,20 @@ impl OwnFeeds {
     /// As the route.
     pub fn acknowledge(&self, consumer: String, token: Option<String>) -> Result<(), Refused> {
         self.runtime.block_on(Box::pin(super::acknowledge(&self.parts, consumer, token))).map(drop)
+    }
+
+    /// Frees the log up to `token`. The consumer's snapshot stays unfinished, so its next feed takes a new one.
+    ///
+    /// # Errors
+    /// As [`OwnFeeds::acknowledge`].
+    pub fn release_log(&self, consumer: String, token: &str) -> Result<(), Refused> {
+        self.runtime.block_on(Box::pin(async {
+            let Some(lsn) = super::position_of(&self.parts, None, Some(token)).await?.0 else {
+                return Ok(());
+            };
+            let (name, token) = (super::name(consumer)?, UNFINISHED.to_owned());
+            let ask = ConsumerAsk::Acknowledge { name, lsn, token };
+            self.parts.link.consumer(ask).await.map(drop).map_err(no_answer)
+        }))
     }
 }
