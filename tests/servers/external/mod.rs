@@ -15,6 +15,7 @@ mod released;
 mod scope;
 mod server;
 mod small_disk;
+mod stalled;
 mod unlogged;
 mod urls;
 mod workload;
