@@ -2,6 +2,7 @@
 
 mod cluster;
 mod commands;
+mod computed;
 mod cutover;
 mod labels;
 mod failovers;

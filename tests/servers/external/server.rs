@@ -265,6 +265,7 @@ fn is_reading(statement: &str) -> bool {
         || matches!(statement.trim(), "" | "END")
         || statement.starts_with("DECLARE") && statement.contains(" TYPE OF ")
         || statement.starts_with("SET STATEMENT LOCK_WAIT_TIMEOUT=0 FOR SELECT")
+        || statement.starts_with("SET STATEMENT TIME_ZONE=@@GLOBAL.TIME_ZONE FOR SELECT")
         || statement.starts_with("XA RECOVER")
         || statement.starts_with("KILL")
         || (statement.starts_with("SET") && !lasts)

@@ -15,11 +15,12 @@ use wal::TransactionClass;
 
 use super::cascades::{Cascade, Cascades};
 use super::catch_up::CatchUp;
+use super::generated::Generated;
 use super::monitor::Monitor;
 use super::shaping::{NO_SERVER, Shaping};
 use super::{
-    Committed, Definitions, Error, Language, Out, Shape, Step, Tables, Warning, ddl_warnings, line,
-    numbered,
+    Committed, Definitions, Error, Language, Out, Shape, Step, Tables, Warning, ddl_warnings,
+    is_partial, line, numbered,
 };
 use crate::apply::sql::effect::Ddl;
 
@@ -44,6 +45,7 @@ pub struct Encoder {
     pub(super) shaping: Shaping,
     pub(super) cascades: Cascades,
     numbered: numbered::Numbered,
+    generated: Generated,
     decoded: TableCache,
     /// Of the definitions that the tables were decoded with.
     generation: u64,
@@ -87,6 +89,7 @@ impl Encoder {
             cascades: Cascades::new(tables.clone(), shape.excluded.clone(), sql),
             shaping: Shaping::new(shape, Arc::clone(&definitions)),
             numbered: numbered::Numbered::default(),
+            generated: Generated::default(),
             decoded: TableCache::default(),
             generation: definitions.generation(),
             warnings: Vec::new(),
@@ -184,6 +187,7 @@ impl Encoder {
         (self.decoded, self.generation) = (TableCache::default(), self.definitions.generation());
         self.shaping.forget();
         self.numbered.forget();
+        self.generated.forget();
         self.cascades.forget();
     }
 
@@ -231,10 +235,13 @@ impl Encoder {
 
     fn row(
         &mut self,
-        row: RowChange,
+        mut row: RowChange,
         current: &mut Current,
         out: &mut Out<'_>,
     ) -> Result<(), Error> {
+        if is_partial(&row) && current.dialect.mariadb && matches!(self.language, Language::Json) {
+            self.generated.complete(&mut row, &self.definitions, &mut self.warnings)?;
+        }
         let mut cascades = self.cascades.of(&row, &self.definitions, &mut self.warnings);
         if !cascades.is_empty() {
             let mariadb = current.dialect.mariadb;

@@ -54,7 +54,8 @@ fn converts(table: &Table, formula: &Formula) -> bool {
     }
 }
 
-pub(super) fn depends_on_zone(table: &Table, column: &Column) -> bool {
+/// Whether a generated column's value depends on the session's time zone.
+pub fn depends_on_zone(table: &Table, column: &Column) -> bool {
     let is_instant = matches!(column.kind, Kind::Timestamp(_));
     match &column.formula {
         Some(formula) => is_instant || converts(table, formula),

@@ -37,6 +37,7 @@ mod tests;
 pub use export::{Export, ExportedTable, context_of, from_record, is_record, table_of, to_record};
 pub use labels::{StoredLabel, has_unknown_labels, labels_of, missing_labels, restore_labels};
 pub use misleading::Misleading;
+pub(crate) use misleading::depends_on_zone;
 pub use model::{
     Action, Cause, Column, ColumnDefault, Context, DateFunction, Doubt, ForeignKey, Generated,
     Index, IndexDetails, IndexKind, Kind, LabelDetails, Lost, Partitioning, Schema, Table,

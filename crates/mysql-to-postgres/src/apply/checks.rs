@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use plimsoll_mysql::changes::Row;
 use plimsoll_mysql_backend::feed::{Ask, Checker, Comparison};
 use wal::{LogReader, Lsn};
 
@@ -34,6 +35,16 @@ impl Checks {
     pub fn take_due(&mut self) -> BTreeMap<TableName, u64> {
         let is_due = !self.postponed.is_empty() && lock(&self.checker).is_due();
         if is_due { std::mem::take(&mut self.postponed) } else { BTreeMap::new() }
+    }
+
+    /// Adds those of the `missing` generated columns that a server computes.
+    pub async fn complete(&mut self, lsn: Lsn, image: &mut Row, missing: &[usize]) {
+        let (checker, mut own, missing) =
+            (Arc::clone(&self.checker), image.clone(), missing.to_vec());
+        let complete = move || lock(&checker).complete(lsn, &mut own, &missing).map(|()| own);
+        if let Ok(Some(completed)) = tokio::task::spawn_blocking(complete).await {
+            *image = completed;
+        }
     }
 
     /// Whether the source has another definition, for which the log has no DDL.

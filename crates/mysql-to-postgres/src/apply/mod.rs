@@ -6,7 +6,7 @@
 //! `dependents` are kept. A drop or rename that is blocked is `postponed`, and a few statements need `questions` to the
 //! `source`. A table whose rows the log does not determine is stale until `copy` has loaded it again, in `rounds` that
 //! compare the `definitions` and end with a `swap`. So is one that the source has changed `unlogged`, or that has an
-//! `undecodable` value.
+//! `undecodable` value. A server computes the `generated` columns that a row lacks.
 
 mod arrays;
 pub mod binding;
@@ -18,6 +18,7 @@ pub mod definitions;
 mod dependents;
 mod effects;
 mod foreign_keys;
+mod generated;
 mod inputs;
 mod moves;
 mod pending;

@@ -49,7 +49,12 @@ impl Replica {
         for (number, change) in (1..).zip(self.decoded(changes)) {
             match change {
                 Ok(_) if number <= done => {}
-                Ok(Change::Row(row)) => self.row(lsn, &row).await?,
+                Ok(Change::Row(mut row)) => {
+                    if feed::is_partial(&row) && self.catalog.schema.context.mariadb {
+                        Box::pin(self.add_generated(lsn, &mut row)).await;
+                    }
+                    self.row(lsn, &row).await?
+                }
                 Ok(Change::Statement { database, text, event }) => {
                     Box::pin(self.statement(lsn, &database, &text, &event)).await?
                 }

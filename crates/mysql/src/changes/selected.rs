@@ -147,6 +147,14 @@ impl Selected {
         self
     }
 
+    /// The same, with each column's values in the form of its model's.
+    pub fn like<'a>(mut self, models: impl Iterator<Item = &'a Column>) -> Selected {
+        for (column, model) in Arc::make_mut(&mut self.table).columns.iter_mut().zip(models) {
+            (column.verbatim, column.convert_charsets) = (model.verbatim, model.convert_charsets);
+        }
+        self
+    }
+
     pub fn table(&self) -> &Arc<Table> {
         &self.table
     }

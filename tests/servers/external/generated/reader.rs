@@ -1,6 +1,6 @@
 //! Replays the feed, and compares its copy with what SELECT gave at the same point.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
@@ -38,6 +38,10 @@ pub struct Reader {
     lines_read: usize,
     /// The `lsn` and `index` of the last line. A restarted feed may repeat lines.
     last: Option<(u64, u64)>,
+    /// Each table and generated column that the feed has said it lacks.
+    warned: BTreeSet<(String, String)>,
+    /// Those that a line has lacked since the last refresh. They are not compared.
+    unknown: BTreeSet<(String, String)>,
     /// The number of `cascade` lines.
     pub cascades: usize,
 }
@@ -57,6 +61,8 @@ impl Reader {
             taken: 0,
             lines_read: 0,
             last: None,
+            warned: BTreeSet::new(),
+            unknown: BTreeSet::new(),
             cascades: 0,
         })
     }
@@ -95,6 +101,7 @@ impl Reader {
         if line["op"] == "snapshot_start" {
             (self.model, self.last, self.current) = (Model::default(), None, self.steps.len() - 1);
         }
+        self.note_warnings(&line);
         let place = line["lsn"].as_u64().zip(line["index"].as_u64()).context("no place")?;
         if Some(place) <= self.last {
             return Ok(());
@@ -111,16 +118,52 @@ impl Reader {
                     line[image] = table.context("no such table")?.texts(row)?.into();
                 }
             }
+            self.leave_out_unknown(&mut line);
             self.model.take(line)?;
         }
         self.reached.take_if(|_| is_last).map_or(Ok(()), |number| self.take_step(number))
     }
 
+    fn note_warnings(&mut self, line: &Value) {
+        for warning in line["warnings"].as_array().into_iter().flatten() {
+            let message = warning["message"].as_str().unwrap_or_default();
+            let Some((_, rest)) = message.split_once("lack the generated columns ") else {
+                continue;
+            };
+            let columns = rest.split(", ").take_while(|word| !word.starts_with("which "));
+            let table = table_name(&warning["tables"][0]);
+            self.warned.extend(columns.map(|column| (table.clone(), column.to_owned())));
+        }
+    }
+
+    /// Only a column that the feed has warned about may be missing.
+    fn leave_out_unknown(&mut self, line: &mut Value) {
+        let table = table_name(&line["table"]);
+        for one in self.warned.iter().filter(|(name, _)| *name == table) {
+            let lacks =
+                |image: &str| line[image].as_object().is_some_and(|it| !it.contains_key(&one.1));
+            if (lacks("before") || lacks("after")) && self.unknown.insert(one.clone()) {
+                let mut rows = self.model.rows(&table).to_vec();
+                rows.iter_mut().for_each(|row| drop(row.remove(&one.1)));
+                self.model.set_rows(&table, rows);
+            }
+            for image in ["before", "after"].into_iter().filter(|_| self.unknown.contains(one)) {
+                drop(line[image].as_object_mut().map(|row| row.remove(&one.1)));
+            }
+        }
+    }
+
     fn take_step(&mut self, number: usize) -> Result<()> {
-        let (step, tables) = self.steps.get(number).context("no such step")?;
-        for (name, table) in tables {
+        let (step, tables) = self.steps.get_mut(number).context("no such step")?;
+        if *step == Step::Refresh {
+            self.unknown.clear();
+        }
+        for (name, table) in tables.iter_mut() {
             match step {
                 Step::Compare => {
+                    for (_, column) in self.unknown.iter().filter(|it| it.0 == *name) {
+                        table.rows.iter_mut().for_each(|row| drop(row.remove(column)));
+                    }
                     let compared = table.equals(self.model.rows(name));
                     compared
                         .with_context(|| format!("{name} differs from SELECT at step {number}"))?;

@@ -34,12 +34,7 @@ impl Tables {
         // It is the one that most tables have, and few others have emoji.
         let usual = charsets.iter().find(|one| one.name == "utf8mb4").context("no utf8mb4")?;
         charsets.extend(vec![usual.clone(); 12]);
-        let (ddl, mut kinds) =
-            (Random::new(choices.pick(0..u64::MAX)), kinds(flavor, client.version));
-        // MariaDB 11.8 leaves generated columns out of its updates and deletes.
-        if flavor == Flavor::Mariadb && client.version >= (11, 8) {
-            kinds.retain(|kind| !matches!(kind, Kind::Generated(_)));
-        }
+        let (ddl, kinds) = (Random::new(choices.pick(0..u64::MAX)), kinds(flavor, client.version));
         let mut tables = Tables { choices, ddl, flavor, kinds, charsets, counter: 0 };
         for _ in 0..TABLES {
             tables.add(client).await?;

@@ -40,9 +40,16 @@ pub(crate) fn asker(parts: &MysqlParts) -> Ask {
     Arc::new(move |question| runtime.block_on(Box::pin(ask(&parts, &connection, question))))
 }
 
+/// Whether its answer has no [`Answer::through`], and so waits for nothing.
+fn is_undated(question: &Question) -> bool {
+    matches!(question, Question::Current(_) | Question::Evaluate { .. })
+}
+
 async fn ask(parts: &MysqlParts, connection: &Connection, question: &Question) -> Option<Answer> {
     let applied = *parts.log.visible().borrow();
-    let is_final = |answer: &Answer| answer.through.is_some() || question.is_for_source();
+    let is_final = |answer: &Answer| {
+        answer.through.is_some() || question.is_for_source() || is_undated(question)
+    };
     let own = at_own_server(parts, question, applied).await;
     if own.as_ref().is_some_and(is_final) {
         return own;
@@ -105,7 +112,7 @@ pub(crate) async fn at_own_server(
         parts.questions.wants_record.store(true, Ordering::Relaxed);
     }
     let mut watch = parts.applied.watch();
-    let is_current = role == MemberRole::Source || {
+    let is_current = role == MemberRole::Source || is_undated(question) || {
         let waiting = watch.wait_for(|now| now.map(|(lsn, _)| lsn) >= applied);
         matches!(timeout(APPLIED_WITHIN, waiting).await, Ok(Ok(_)))
     };
@@ -114,7 +121,7 @@ pub(crate) async fn at_own_server(
         |error: &server::Error| tracing::debug!(error = causes(error), "definitions not known");
     let rows = Box::pin(rows).await.inspect_err(note).ok()?;
     let through = match role {
-        _ if matches!(question, Question::Current(_)) => None,
+        _ if is_undated(question) => None,
         MemberRole::Source => {
             timeout(LOGGED_WITHIN, logged(&parts.snapshot())).await.ok().and_then(Result::ok)
         }

@@ -14,6 +14,7 @@ use plimsoll_node::backoff::Backoff;
 use wal::{Body, LogReader, Lsn};
 
 use super::ahead::{Ahead, Later};
+use super::expressions::Expressions;
 use super::history::{Seen, read};
 use super::{Answer, Ask, Question, Scope};
 use crate::schema::{
@@ -33,6 +34,18 @@ pub struct Checker {
     /// The source is not asked earlier.
     due: Option<Instant>,
     passed: HashMap<TableName, Passed>,
+    pub(super) expressions: HashMap<TableName, Known>,
+    /// The last [`Question::Evaluate`].
+    pub(super) evaluated: Option<(Question, Answer)>,
+}
+
+/// The expressions for the rows with one table id.
+pub(super) struct Known {
+    pub id: u64,
+    /// `None` if the server's may be later ones.
+    pub expressions: Option<Expressions>,
+    /// When the server is asked again.
+    pub until: Option<Instant>,
 }
 
 /// The definitions of one table that need no further check.
@@ -133,12 +146,15 @@ impl Checker {
     /// Without `ask`, only the definitions in `log` count.
     pub fn new(log: LogReader, ask: Option<Ask>) -> Checker {
         let pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
-        Checker { ahead: Ahead::new(log), ask, pause, due: None, passed: HashMap::new() }
+        let (passed, expressions, evaluated) = Default::default();
+        Checker { ahead: Ahead::new(log), ask, pause, due: None, passed, expressions, evaluated }
     }
 
     /// Call where the server may have been restarted, since it then gives out the same table ids again.
     pub fn forget_ids(&mut self) {
         self.passed.values_mut().for_each(|passed| passed.id = None);
+        self.expressions.clear();
+        self.evaluated = None;
         self.due = None;
         self.pause.reset();
     }

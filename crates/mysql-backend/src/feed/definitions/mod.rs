@@ -3,9 +3,12 @@
 //! The source's agent writes all definitions into the log (`record`), and readers follow the DDL from there (`tracked`).
 //! `lookup` fills the holes with later definitions, if the log `ahead` shows no DDL in between. `check` notices DDL
 //! that was not logged. From these come the `names` of a table map's columns, and the foreign `keys`.
+//! A server computes the `generated` columns that a row lacks, by their `expressions`.
 
 mod ahead;
 mod check;
+mod expressions;
+mod generated;
 mod history;
 mod keys;
 mod known_labels;
@@ -25,10 +28,12 @@ use std::time::Duration;
 use plimsoll_mysql::changes::Label;
 use plimsoll_mysql::changes::defined::Defined;
 use plimsoll_mysql::changes::statement::is_dml;
-use plimsoll_mysql::changes::{Change, DeclaredColumns, Table, may_set_savepoint};
+use plimsoll_mysql::changes::{Change, DeclaredColumns, Row, Table, may_set_savepoint};
 use wal::{Body, LogReader, Lsn};
 
 pub use self::check::{Checker, Comparison};
+pub use self::expressions::missing_generated;
+pub use self::generated::is_partial;
 pub(super) use self::history::{has_new_server, scan};
 pub use self::known_labels::add_known_labels;
 pub(super) use self::lookup::CascadingKey;
@@ -196,6 +201,15 @@ impl Definitions {
     /// The definition that goes with a table map. For lack of that, it is a server's current one.
     pub(super) fn table(&self, logged: &Table) -> Option<schema::Table> {
         self.with(|lookup| lookup.closest(logged))?
+    }
+
+    /// As [`Checker::complete`], at the position.
+    pub(super) fn complete(&self, image: &mut Row, missing: &[usize]) -> Option<()> {
+        let complete = |lookup: &mut Lookup| {
+            let position = lookup.checker.ahead.position();
+            lookup.checker.complete(position, image, missing)
+        };
+        if self.server.exists() { self.with(complete)? } else { Some(()) }
     }
 
     /// The type that the column had at the position. `column` is `@n` if the binlog has no names.

@@ -14,6 +14,7 @@ const TABLE_DENIED: u16 = 1142;
 const LOCK_WAIT_TIMEOUT: u16 = 1205;
 /// DDL keeps a table's definition locked while it commits.
 const LOCK_ATTEMPTS: u32 = 8;
+const SET_NAMES: &str = "SET NAMES utf8mb4";
 
 /// The tables that a question is about. `None` means all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -48,6 +49,9 @@ pub enum Question {
     /// Tells the source that a table is not as the log says, so that it records the definitions again. The row has the
     /// second in which the table was last altered or renamed. Only MariaDB's InnoDB tells that.
     Differs(Scope),
+    /// The row that MariaDB's anonymous `block` selects with this `collation_connection`, and then that of the table's
+    /// SHOW CREATE TABLE. No rows if the server refuses either, and no [`Answer::through`].
+    Evaluate { scope: Scope, collation: String, block: String },
 }
 
 /// A server's rows for a [`Question`].
@@ -107,8 +111,34 @@ impl Question {
         if let Question::Definition(scope) | Question::Current(scope) = self {
             return Box::pin(self.definition(session, scope)).await;
         }
-        let rows = session.catalog_rows(self.sql()).await?;
+        let rows = match self {
+            Question::Evaluate { collation, block, .. } => {
+                Box::pin(self.evaluate(session, collation, block)).await?
+            }
+            _ => session.catalog_rows(self.sql()).await?,
+        };
         Ok(rows.iter().map(|row| (0..row.len()).map(|at| text(row, at)).collect()).collect())
+    }
+
+    async fn evaluate(
+        &self,
+        session: &mut Session,
+        collation: &str,
+        block: &str,
+    ) -> Result<Vec<server::Row>, server::Error> {
+        let evaluating = async {
+            session.execute(format!("SET collation_connection={}", quote(collation))).await?;
+            let mut rows = session.rows(block).await?;
+            rows.extend(session.rows(format!("{};{SET_NAMES}", self.sql())).await?);
+            Ok::<_, server::Error>(rows)
+        };
+        let evaluated = evaluating.await;
+        match evaluated {
+            Err(error) if error.number().is_some() => {
+                session.execute(SET_NAMES).await.map(|_| Vec::new())
+            }
+            rows => rows,
+        }
     }
 
     async fn definition(
@@ -149,7 +179,8 @@ impl Question {
                     .to_owned()
             }
             Question::Definition(Scope { database, table })
-            | Question::Current(Scope { database, table }) => {
+            | Question::Current(Scope { database, table })
+            | Question::Evaluate { scope: Scope { database, table }, .. } => {
                 let [database, table] = [database, table].map(|it| quoted(it.as_deref().unwrap_or_default()));
                 format!("SHOW CREATE TABLE {database}.{table}")
             }

@@ -21,6 +21,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 pub use columns::{LIST, Special};
+pub(super) use literal::literal;
 pub use literal::{address, uuid};
 
 use plimsoll_mysql::binlog::Event;
