@@ -102,7 +102,11 @@ impl Selected {
             let (Some(code), Some(_)) = (code, charset) else {
                 return Err(format!("the type or character set of its column {name} is unknown"));
             };
-            let width = column_type.split(['(', ')']).nth(1).and_then(|width| width.parse().ok());
+            let width: Option<u16> = match code {
+                // No member has a comma.
+                SET => column_type.split(',').count().try_into().ok(),
+                _ => column_type.split(['(', ')']).nth(1).and_then(|width| width.parse().ok()),
+            };
             let quoted = crate::sql::quoted(name);
             expressions.push(match code {
                 FLOAT | DOUBLE => as_double(&quoted),
@@ -231,11 +235,12 @@ fn convert(column: &Column, bytes: Vec<u8>) -> Option<Value> {
 fn labeled(column: &Column, number: &[u8], label: &[u8]) -> Option<Value> {
     let number: u64 = std::str::from_utf8(number).ok()?.parse().ok()?;
     let label = column.label(label).filter(|_| !column.verbatim);
+    let members = (0..column.kind.meta.min(64)).filter(|bit| (number >> bit) & 1 == 1);
     Some(match (column.kind.code, label) {
         (ENUM, None) => Value::Integer(i64::try_from(number).ok()?),
         (_, None) => Value::text(number.to_string()),
         // The server prints no comma after a leading member with the empty label.
-        (SET, Some(label)) if label.split(',').count() < number.count_ones() as usize => {
+        (SET, Some(label)) if label.split(',').count() < members.clone().count() => {
             Value::text(format!(",{label}"))
         }
         (_, Some(label)) => Value::text(label),

@@ -128,7 +128,7 @@ impl Value {
             }
             246 => Value::Text(number::decimal(kind, bytes)?),
             247 => enumerated(column, number::unsigned(bytes)?)?,
-            248 => set(column, number::unsigned(bytes)?)?,
+            248 => set(column, number::unsigned(bytes)?),
             255 => geometry(bytes)?,
             140 | 141 => text(column, expand_compressed(bytes)?),
             254 if column.charset.is_some_and(Charset::is_binary) => {
@@ -239,22 +239,19 @@ fn enumerated(column: &Column, number: u64) -> Option<Value> {
 }
 
 /// The lowest bit is the first label. Without labels, the value is the number as text, because it may have 64 bits.
-fn set(column: &Column, bits: u64) -> Option<Value> {
+/// SELECT ignores bits without a label, which a conversion from JSON can leave on MySQL 5.7.
+fn set(column: &Column, bits: u64) -> Value {
     if column.words.is_empty() {
-        return Some(digits(bits));
-    }
-    let unknown = u32::try_from(column.words.len()).ok().and_then(|words| bits.checked_shr(words));
-    if unknown.is_some_and(|bits| bits != 0) {
-        return None;
+        return digits(bits);
     }
     let is_set = |index: u32| bits.checked_shr(index).is_some_and(|bits| bits & 1 == 1);
     let chosen = (0..).zip(&column.words).filter(|(index, _)| is_set(*index));
     let chosen: Vec<&Label> = chosen.map(|(_, word)| word).collect();
     if chosen.contains(&&Label::Unknown) {
-        return Some(Value::UnknownLabel);
+        return Value::UnknownLabel;
     }
     let texts: Option<Vec<&str>> = chosen.into_iter().map(Label::text).collect();
-    Some(Value::text(texts.map_or_else(|| bits.to_string(), |texts| texts.join(","))))
+    Value::text(texts.map_or_else(|| bits.to_string(), |texts| texts.join(",")))
 }
 
 impl Serialize for Value {

@@ -106,12 +106,7 @@ impl Tables {
             let table = &tables[self.choices.index(tables.len())];
             let number = self.choices.pick(0..24);
             if number >= 2 {
-                client
-                    .ddl(&without_garbled_labels(
-                        self.statement(table, number, client.version < (8, 0)),
-                        table,
-                    ))
-                    .await?;
+                client.ddl(&without_garbled_labels(self.statement(table, number), table)).await?;
             } else if self.add(client).await? {
                 client.ddl(&format!("DROP TABLE {}", table.name)).await?;
             }
@@ -119,7 +114,7 @@ impl Tables {
         Ok(())
     }
 
-    fn statement(&mut self, table: &Table, number: u64, is_5_7: bool) -> String {
+    fn statement(&mut self, table: &Table, number: u64) -> String {
         self.counter += 1;
         let (name, new) = (&table.name, format!("n{}", self.counter));
         let choices = &mut self.choices;
@@ -129,8 +124,7 @@ impl Tables {
         let place = choices.one_of(&["", " FIRST", " AFTER id"]);
         let any = table.columns.get(choices.index(table.columns.len().max(1)));
         let any = any.map_or("missing", |(name, _)| name.as_str());
-        let convertible =
-            table.columns.iter().filter(|(_, column)| is_convertible(column.kind, is_5_7));
+        let convertible = table.columns.iter().filter(|(_, column)| is_convertible(column.kind));
         let columns: Vec<&str> = convertible.map(|(name, _)| name.as_str()).collect();
         let old = columns.get(choices.index(columns.len().max(1))).copied().unwrap_or("missing");
         // These take their character set from the table or the database.
@@ -170,13 +164,8 @@ fn without_garbled_labels(mut statement: String, table: &Table) -> String {
     statement
 }
 
-/// Bytes that become text can be invalid in their character set, and SELECT does not show those. Nor does it show the
-/// bits without a label that a JSON number can leave in a SET on MySQL 5.7.
-fn is_convertible(kind: Kind, is_5_7: bool) -> bool {
+/// Bytes that become text can be invalid in their character set, and SELECT does not show those.
+fn is_convertible(kind: Kind) -> bool {
     use Kind::*;
-    match kind {
-        Bytes(..) | Bit | Geometry | Vector | Uuid | Inet(_) => false,
-        Json => !is_5_7,
-        _ => true,
-    }
+    !matches!(kind, Bytes(..) | Bit | Geometry | Vector | Uuid | Inet(_))
 }
