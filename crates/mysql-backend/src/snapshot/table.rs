@@ -262,6 +262,10 @@ pub(super) async fn read(
             let shown = show_create(session, kind, &table.quoted(), 1).await;
             let Some((_, definition)) = unless_gone(shown, contents)? else { continue };
             table.definition = definition;
+        } else if contents == Contents::ChangingTables {
+            // A feed needs it for the table's row events. The server may be unable to open the table.
+            let shown = show_create(session, "TABLE", &table.quoted(), 1).await;
+            table.definition = shown.map(|(_, definition)| definition).unwrap_or_default();
         }
         tables.insert(name_of(&row), table);
     }

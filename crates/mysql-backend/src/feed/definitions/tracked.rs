@@ -22,6 +22,7 @@ use crate::schema::{
     self, Context, Doubt, Export, ExportedTable, ForeignKey, Schema, Table, TableName,
     has_unknown_labels, is_system_database,
 };
+use crate::snapshot::Storage;
 
 /// The search goes back in steps that double from this many records.
 const FIRST_STEP: u64 = 256;
@@ -98,7 +99,12 @@ impl Tracked {
             ..Tracked::empty(context, export.lsn)
         };
         let mut changing = BTreeSet::new();
-        for exported in export.tables.into_iter().filter(|it| !is_system_database(&it.database)) {
+        for mut exported in export.tables.into_iter().filter(|it| !is_system_database(&it.database))
+        {
+            // No snapshot reads the rows of such an engine, but the binlog has them.
+            if matches!(exported.storage, Storage::Unsupported(_)) {
+                exported.storage = Storage::NonTransactional;
+            }
             let name = tracked.context().table_name(&exported.database, &exported.name);
             if !exported.changing && !may_cascade(&exported) {
                 tracked.unparsed.insert(name, exported);
@@ -384,5 +390,34 @@ impl Tracked {
             Ok(()) => tracked,
             Err(_) => Tracked::empty(context, position),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::snapshot::Blob;
+
+    #[test]
+    fn a_table_that_no_snapshot_reads_has_its_definition() {
+        let table = |name: &str, definition: &str| {
+            json!({
+                "database": "d", "name": name, "definition": Blob(definition.into()), "columns": [],
+                "storage": Storage::Unsupported("its engine".to_owned()), "has_triggers": false, "bytes": 0,
+            })
+        };
+        let shown = "CREATE TABLE `t` (`a` int unsigned) ENGINE=ROCKSDB DEFAULT CHARSET=latin1";
+        let export = json!({
+            "lsn": Lsn::FIRST, "timestamp": wal::Timestamp::new(7, 1).unwrap(), "mariadb": true,
+            "lower_case_names": false, "version": 101_114, "default_engine": "InnoDB", "system_time_zone": "UTC",
+            "views": [], "databases": [], "tables": [table("t", shown), table("broken", "")], "functions": [],
+            "programs_set_savepoints": false, "missing_settings": [],
+        });
+        let mut tracked = Tracked::new(serde_json::from_str(&export.to_string()).unwrap());
+        let name = |name: &str| TableName { database: "d".to_owned(), name: name.to_owned() };
+        assert_eq!(tracked.table(&name("t")).unwrap().columns[0].name, "a");
+        assert!(tracked.table(&name("broken")).is_none());
     }
 }
