@@ -13,6 +13,7 @@ super::on_each_kind!(unlogged_ddl_puts_no_value_into_another_column);
 
 const SHOP: &str =
     "CREATE DATABASE shop; CREATE TABLE shop.pay (id INT PRIMARY KEY, net INT, tax INT)";
+const REMEDY: &str = "--snapshot-tables shop.pay";
 const TABLES: u64 = 40;
 
 async fn unlogged_ddl_puts_no_value_into_another_column(kind: Kind) -> Result<()> {
@@ -49,7 +50,7 @@ async fn unlogged_ddl_puts_no_value_into_another_column(kind: Kind) -> Result<()
     let third = json!({"id": 3, "net": 100, "tax": 19, "tip": 5});
     // A periodic record of the definitions may have come in between.
     let has_stopped = wait::until("the feed decides", SOON, async || {
-        let has_stopped = tail.said().contains("start again with --snapshot");
+        let has_stopped = tail.said().contains(REMEDY);
         let is_printed = tail.changes()?.iter().any(|change| change["after"]["id"] == 3);
         ensure!(has_stopped || is_printed, "{}", tail.said());
         Ok(has_stopped)
@@ -57,7 +58,8 @@ async fn unlogged_ddl_puts_no_value_into_another_column(kind: Kind) -> Result<()
     .await?;
     if has_stopped {
         ensure!(kind != Kind::Mariadb, "{}", tail.said());
-        tail = Job::tail("reader", server.port, "--snapshot")?;
+        tail.fails_with(REMEDY).await?;
+        tail.restart_with(&tail.arguments.clone(), REMEDY)?;
     }
     prints(&tail, third).await?;
     server.run("INSERT INTO shop.pay (id, net, tax) VALUES (4, 100, 19)").await?;

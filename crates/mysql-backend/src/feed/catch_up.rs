@@ -2,7 +2,7 @@
 //!
 //! Changes to rows after the [`Cursor`] are left out, because the snapshot contains them. All DDL is delivered.
 
-use plimsoll_mysql::changes::{Error, Operation, Row, RowChange, Value};
+use plimsoll_mysql::changes::{Error, Operation, Row, RowChange, Table, Value};
 use wal::Lsn;
 
 use super::Tables;
@@ -23,15 +23,22 @@ impl CatchUp {
         &self.cursor
     }
 
+    /// Whether the snapshot reads the whole table, so that none of its changes is delivered.
+    pub(super) fn skips(&self, logged: &Table) -> bool {
+        let (name, Cursor { table, key, .. }) = ((&logged.database, &logged.name), &self.cursor);
+        self.added.wants_name(name.0, name.1)
+            && (name > (&table.0, &table.1) || name == (&table.0, &table.1) && key.is_empty())
+    }
+
     /// An update that moves a row across the cursor becomes a delete or an insert.
     pub(super) fn row(&self, mut row: RowChange) -> Result<Option<RowChange>, Error> {
+        if self.skips(&row.table) {
+            return Ok(None);
+        }
         let (name, Cursor { table, key, .. }) =
             ((&row.table.database, &row.table.name), &self.cursor);
         if !self.added.wants_name(name.0, name.1) || name < (&table.0, &table.1) {
             return Ok(Some(row));
-        }
-        if name > (&table.0, &table.1) || key.is_empty() {
-            return Ok(None);
         }
         let incomplete = || {
             let what = format!(

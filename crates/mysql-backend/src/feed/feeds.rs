@@ -61,7 +61,11 @@ impl Feeds {
         let mut log = Committed::new(local, after, None).with_archive(older)?;
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
         log.monitor = Monitor::new(stop.clone(), sender.clone());
-        encoder.definitions.serve(encoder.tables.clone(), log.monitor.clone());
+        encoder.definitions.serve(
+            encoder.tables.clone(),
+            encoder.catch_up.clone(),
+            log.monitor.clone(),
+        );
         let reading = Reading {
             log,
             visible,

@@ -54,8 +54,8 @@ pub mod xa_branches;
 
 pub use committed::{Committed, Step};
 pub use definitions::{
-    Answer, Ask, Checker, Comparison, Definitions, Question, Tracked, add_known_labels, is_partial,
-    missing_generated, to_records,
+    Answer, Ask, Checker, Comparison, Definitions, Question, Tracked, add_known_labels,
+    await_definitions, is_partial, missing_generated, to_records,
 };
 pub use encoder::{Content, Encoder};
 pub use error::Error;

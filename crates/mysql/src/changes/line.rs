@@ -173,12 +173,13 @@ pub fn check_values(row: &RowChange) -> Result<(), Error> {
     let found = values.find_map(|(index, value)| {
         let why = match value {
             Value::Ambiguous { .. } => {
-                "that may be signed or unsigned (set binlog_row_metadata=FULL on every server)"
+                "that may be signed or unsigned (set binlog_row_metadata=FULL on every server)".to_owned()
             }
-            Value::UnknownLabel => {
-                "whose label the server shows only in a row, of which none was found (set \
-                 binlog_row_metadata=FULL or give the label to a row that stays, and take a new snapshot)"
-            }
+            Value::UnknownLabel => format!(
+                "whose label the server shows only in a row, of which none was found (to read the table again \
+                 and go on, add --snapshot-tables {} to the feed's options)",
+                row.table.display()
+            ),
             _ => return None,
         };
         Some((row.table.columns.get(*index)?, why))

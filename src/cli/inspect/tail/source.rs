@@ -92,8 +92,8 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
     let mut state = StateDir::open(&path)?;
     (state.keeps_passwords, state.has_narrowed_filter) = (script.is_some(), is_narrowed);
     let verb = if state.is_new() { "following" } else { "resuming" };
-    // DDL right after a first snapshot can be followed only from definitions that were recorded before it.
-    let needs_definitions = starts_now || state.is_new();
+    // The agent holds a snapshot back by itself.
+    let needs_definitions = starts_now || state.is_new() && !args.snapshot;
     let configs = state.configure(&source, None)?;
     let flushed = args.flushed.clone();
     let past_gap = format!("delete {}, and pass --snapshot", state.path.display());

@@ -16,6 +16,7 @@ mod lookup;
 mod names;
 mod question;
 mod record;
+mod recorded;
 mod server;
 mod tracked;
 
@@ -40,9 +41,11 @@ pub(super) use self::lookup::CascadingKey;
 use self::lookup::{CascadingKeys, Lookup};
 pub use self::question::{Answer, Question, Scope};
 pub use self::record::to_records;
+pub use self::recorded::await_definitions;
 use self::server::Server;
 pub use self::tracked::Tracked;
 use super::Tables;
+use super::catch_up::CatchUp;
 use super::monitor::Monitor;
 use crate::apply::sql::effect::{Ddl, DeclaredType, Effect, TableName};
 use crate::schema::{self, Context, Kind};
@@ -60,6 +63,8 @@ pub struct Definitions {
     lookup: Option<Mutex<Lookup>>,
     /// The tables that a feed decodes.
     tables: OnceLock<Tables>,
+    /// The rows that it skips need no names.
+    catch_up: OnceLock<CatchUp>,
     // These spare each transaction the lock.
     /// The record that is being read, or 0.
     position: AtomicU64,
@@ -84,7 +89,10 @@ impl Definitions {
     }
 
     /// Gives them to one feed, which decodes only these tables.
-    pub(super) fn serve(&self, tables: Tables, monitor: Monitor) {
+    pub(super) fn serve(&self, tables: Tables, catch_up: Option<CatchUp>, monitor: Monitor) {
+        if let Some(catch_up) = catch_up {
+            self.catch_up.get_or_init(|| catch_up);
+        }
         if self.tables.set(tables).is_ok() {
             self.with(|lookup| lookup.checker.ahead.monitor = monitor);
         }
@@ -260,7 +268,8 @@ impl DeclaredColumns for Definitions {
     }
 
     fn define(&self, logged: &Table) -> Result<Option<Arc<Defined>>, String> {
-        let is_selected = self.tables.get().is_none_or(|tables| tables.wants(logged));
+        let is_selected = self.tables.get().is_none_or(|tables| tables.wants(logged))
+            && !self.catch_up.get().is_some_and(|catch_up| catch_up.skips(logged));
         let defined = self.with(|lookup| lookup.define(logged, is_selected)).unwrap_or(Ok(None))?;
         let mut columns = defined.iter().flat_map(|defined| &defined.columns);
         self.lacks_labels.fetch_or(columns.any(|it| it.labels.contains(&Label::Unknown)), Relaxed);

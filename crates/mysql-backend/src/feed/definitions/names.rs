@@ -92,8 +92,8 @@ impl Lookup {
             }
             Err(_) if may_stay_unnamed || !is_selected && !self.missed => Ok(None),
             Err(why) => Err(format!(
-                "a row of {} without column names ({why}; delete the consumer or the state directory, and start \
-                 again with --snapshot)",
+                "a row of {0} without column names ({why}; to read the table again and go on, add \
+                 --snapshot-tables {0}, or with --format sql start again with --snapshot)",
                 logged.display()
             )),
         }

@@ -147,6 +147,12 @@ impl Tracked {
         self.has_doubts
     }
 
+    /// Whether they have every table's columns, as far as the server's text is understood.
+    pub(super) fn has_all_columns(&self) -> bool {
+        let is_settled = |table: &Table| !table.doubts(Doubt::Columns) || table.columns.is_empty();
+        self.is_recorded && self.schema.tables.values().all(is_settled)
+    }
+
     pub(super) fn context(&self) -> &Context {
         &self.schema.context
     }

@@ -56,7 +56,7 @@ impl CatchUp {
             }
         });
         let mut catch_up = CatchUp { cursor, added, through };
-        match scanned.and_then(|()| cascades(log, (after, through), options, definitions)) {
+        match scanned.and_then(|()| cascades(log, after, &catch_up, options, definitions)) {
             Ok(cascades) => catch_up.rewind_for(&cascades),
             // The records are only in the archive.
             Err(_) => catch_up.cursor.rewind(&TableName::default()),
@@ -91,27 +91,28 @@ impl CatchUp {
     }
 }
 
-/// What the cascades in these records reach.
+/// What the cascades reach between the record `after` and the snapshot.
 fn cascades(
     log: &LogReader,
-    (after, through): (Option<Lsn>, Lsn),
+    after: Option<Lsn>,
+    catch_up: &CatchUp,
     Options { tables, shape, .. }: &Options,
     definitions: Arc<Definitions>,
 ) -> Result<Vec<Arc<Reach>>, feed::Error> {
-    definitions.serve(tables.clone(), Monitor::default());
+    definitions.serve(tables.clone(), Some(catch_up.clone()), Monitor::default());
     let (tables, shape) = (tables.clone(), shape.clone());
     let content = Content {
         tables,
         shape,
         language: Language::Json,
         report_statements: true,
-        catch_up: None,
+        catch_up: Some(catch_up.clone()),
     };
     let (mut log, mut encoder) =
         (Committed::new(log.clone(), after, None), Encoder::new(content, definitions));
     encoder.cascades.used = Some(Vec::new());
     let mut nowhere = Out::new(|_| Ok(()));
-    while let Some(step) = log.next(Some(through))? {
+    while let Some(step) = log.next(Some(catch_up.through))? {
         encoder.encode(&mut log, &step, &mut nowhere)?;
     }
     Ok(encoder.cascades.used.unwrap_or_default())

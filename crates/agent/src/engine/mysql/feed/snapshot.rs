@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use plimsoll_mysql_backend::feed::Feed;
 use plimsoll_mysql_backend::feed::snapshot::{CatchUp, Cursor, Lines};
+use plimsoll_mysql_backend::feed::{Feed, await_definitions};
 use plimsoll_mysql_backend::snapshot::{Contents, Error};
 use plimsoll_node::cluster::{ConsumerName, causes};
 use plimsoll_node::explain::Code;
@@ -52,6 +52,12 @@ pub(super) async fn begin(
     let permit = SNAPSHOTS.try_acquire();
     let permit =
         permit.map_err(|_| unavailable(format!("{name} is already reading 4 snapshots")))?;
+    if !matches!(start, Start::Resumed { .. }) {
+        let (log, ask) = (parts.log.reader().clone(), definitions::asker(parts));
+        let anew = matches!(start, Start::Added { .. });
+        let waiting = spawn_blocking(move || await_definitions(&log, &ask, anew));
+        waiting.await.map_err(|_| broken_off())?;
+    }
     let rows = Box::pin(prepare(parts, &request, &start, permit)).await?;
     if let Start::New { consumer: Some((name, subscription)), .. } = start {
         hold_log(parts, name, subscription, rows.lsn).await?;
