@@ -114,8 +114,7 @@ impl Cascades {
             self.keys = definitions.cascading_keys().map(|all| by_parent(&all));
         }
         let Some(keys) = &self.keys else {
-            let why = "the foreign keys at this position are not known";
-            warnings.extend(self.report(why, [TableName::default()].iter()));
+            warnings.extend(self.unknown_keys());
             return Vec::new();
         };
         if keys.is_empty() {
@@ -162,6 +161,14 @@ impl Cascades {
             lines.push(Cascade::new(key, reach, old, new));
         }
         lines
+    }
+
+    /// The warning for a change that may cascade by keys that are not known. It is given once.
+    pub fn unknown_keys(&mut self) -> Option<Warning> {
+        self.report(
+            "the foreign keys at this position are not known",
+            [TableName::default()].iter(),
+        )
     }
 
     fn reach(&mut self, key: &Arc<Key>, is_update: bool) -> Arc<Reach> {

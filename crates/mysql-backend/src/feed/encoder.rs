@@ -151,6 +151,9 @@ impl Encoder {
             reading_back: step.reads_back().then(|| log.monitor.clone()),
         };
         let written = self.transaction(changes, &mut current, out);
+        if self.definitions.may_miss_cascades() {
+            self.warnings.extend(self.cascades.unknown_keys());
+        }
         out.warn(&mut self.warnings);
         written
     }

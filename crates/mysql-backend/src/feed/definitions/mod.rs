@@ -72,6 +72,8 @@ pub struct Definitions {
     is_provisional: AtomicBool,
     /// A table has been defined with a label that is not known.
     lacks_labels: AtomicBool,
+    /// Rows were not decoded, although it is not known whether they cascade to a selected table.
+    may_miss_cascades: AtomicBool,
 }
 
 impl fmt::Debug for Definitions {
@@ -206,6 +208,11 @@ impl Definitions {
         self.with(|lookup| lookup.cascading_keys(is_wanted))?
     }
 
+    /// Whether the rows of a table that is not selected were ever passed over while the keys were not known.
+    pub(super) fn may_miss_cascades(&self) -> bool {
+        self.may_miss_cascades.load(Relaxed)
+    }
+
     /// The definition that goes with a table map. For lack of that, it is a server's current one.
     pub(super) fn table(&self, logged: &Table) -> Option<schema::Table> {
         self.with(|lookup| lookup.closest(logged))?
@@ -285,12 +292,14 @@ impl DeclaredColumns for Definitions {
     }
 
     fn wants_rows(&self, database: &str, table: &str) -> bool {
-        self.tables.get().is_none_or(|tables| {
-            tables.wants_name(database, table)
-                || self
-                    .cascading_keys()
-                    .is_some_and(|keys| keys::reaches(&keys, self.fold(database, table), tables))
-        })
+        let Some(tables) = self.tables.get().filter(|it| !it.wants_name(database, table)) else {
+            return true;
+        };
+        let Some(keys) = self.cascading_keys() else {
+            self.may_miss_cascades.fetch_or(!schema::is_system_database(database), Relaxed);
+            return false;
+        };
+        keys::reaches(&keys, self.fold(database, table), tables)
     }
 }
 
