@@ -3,6 +3,7 @@
 //! It ends with the process. That is safe at any moment: an external source has nothing to undo, and the rest recovers as
 //! after a crash.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
@@ -11,6 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use plimsoll_agent::OwnFeeds;
 use plimsoll_coordinator::{MemberStatus, Status};
+use plimsoll_mysql::capture_filter::UNCHECKED_FILE;
 use plimsoll_node::config::Config;
 use tokio_util::sync::CancellationToken;
 
@@ -58,6 +60,8 @@ pub(super) struct Embedded {
     ended: Receiver<anyhow::Result<()>>,
     /// The current alarms, each with the time since which it has not been shown.
     alarms: Vec<(Coded, Option<Instant>)>,
+    /// The tables whose unchecked writes have been shown.
+    unchecked: BTreeSet<String>,
     progress: (String, Instant),
     is_capturing: bool,
 }
@@ -103,6 +107,7 @@ impl Embedded {
             end,
             ended,
             alarms: Vec::new(),
+            unchecked: BTreeSet::new(),
             progress,
             is_capturing: false,
         })
@@ -124,6 +129,7 @@ impl Embedded {
             self.is_capturing |= status.complete;
             on_status(&mut self, &status)?;
             self.show_alarms(&status);
+            self.show_unchecked();
         }
     }
 
@@ -143,6 +149,21 @@ impl Embedded {
     pub fn show(&mut self, line: String) {
         note(clean(&line));
         self.progress = (line, Instant::now());
+    }
+
+    /// Warns once about each table whose statement-format writes may have changed the chosen database.
+    fn show_unchecked(&mut self) {
+        let json = std::fs::read(self.state.log_dir().with_file_name(UNCHECKED_FILE));
+        let tables: Option<Vec<String>> = json.ok().and_then(|it| serde_json::from_slice(&it).ok());
+        for table in tables.into_iter().flatten().filter(|it| self.unchecked.insert(it.clone())) {
+            note(format!(
+                "warning: statement-format writes to {} are ignored. If they change your database through a \
+                 trigger, view or foreign key that the account cannot see, that is missed. To have them checked, \
+                 GRANT SELECT, TRIGGER, SHOW VIEW ON *.* to the account, and restart this command ({})",
+                clean(&table),
+                Code::FEED_UNLOGGED
+            ));
+        }
     }
 
     fn show_alarms(&mut self, status: &Status) {

@@ -8,7 +8,7 @@ use super::commands::has;
 use super::job::Job;
 use super::server::{Kind, Server};
 use crate::support::postgres::Standalone;
-use crate::support::{Context, Result, Signal, ensure};
+use crate::support::{Context, Result, Signal, TEST_MAX, ensure, in_turn};
 
 super::on_each_kind!(only_the_chosen_database_is_stored);
 
@@ -100,5 +100,37 @@ async fn only_the_chosen_database_is_stored(kind: Kind) -> Result<()> {
     tail.fails_with("its text is not stored").await?;
     ensure!(!log_has(&state.join("agent/log"), "a-salary")?, "the statement is stored");
     has(&postgres, "SELECT min(id) FROM shop.t", &["2"]).await.with_context(|| mirror.said())?;
+    server.only_read()
+}
+
+#[test]
+fn an_unseen_trigger_is_warned_about_until_it_is_granted_on_mariadb() {
+    in_turn("mariadb", TEST_MAX, Box::pin(unseen_trigger()));
+}
+
+async fn unseen_trigger() -> Result<()> {
+    let server = Server::start(Kind::Mariadb, 1, "").await?;
+    let trigger = "CREATE TRIGGER hr.paid AFTER INSERT ON hr.pay FOR EACH ROW DELETE FROM shop.c";
+    server.run(&format!("{TABLES}; {trigger}")).await?;
+    let mut tail = Job::tail("reader", server.port, "")?;
+    tail.says("following").await?;
+    let pay = "SET binlog_format = 'STATEMENT'; INSERT INTO hr.pay VALUES ('a-salary')";
+    server.run(&format!("{pay}; {pay}")).await?;
+    let grant = "GRANT SELECT, TRIGGER, SHOW VIEW ON *.*";
+    tail.says(grant).await?;
+    server.run("INSERT INTO shop.t VALUES (1)").await?;
+    tail.prints(1).await?;
+    ensure!(tail.said().matches("writes to hr.pay").count() == 1, "{}", tail.said());
+    tail.stop(Signal::Interrupt).await?;
+
+    server.run(&format!("{grant} TO reader")).await?;
+    server.run("SET binlog_format = 'STATEMENT'; INSERT INTO hr.firms VALUES (3)").await?;
+    server.run("INSERT INTO shop.t VALUES (2)").await?;
+    tail.start()?;
+    tail.prints(2).await?;
+    server.run(pay).await?;
+    tail.fails_with("its text is not stored").await?;
+    ensure!(!tail.said().contains("hr.firms"), "{}", tail.said());
+    ensure!(!log_has(&tail.state()?.join("agent/log"), "a-salary")?, "the statement is stored");
     server.only_read()
 }

@@ -95,7 +95,7 @@ pub async fn unreadable_views(session: &mut Session) -> Result<BTreeSet<[String;
 
 /// Whether the account may miss objects that `privilege` shows. A managed service revokes it on its own schemas. That
 /// hides nothing in a system schema, or in one without tables, views and routines.
-pub(crate) async fn hides_objects(session: &mut Session, privilege: &str) -> Result<bool, Error> {
+pub async fn hides_objects(session: &mut Session, privilege: &str) -> Result<bool, Error> {
     let grants = Grants::read(session).await?;
     let revoked = grants.revoked_in(privilege);
     // Without SELECT, a schema only seems empty.

@@ -24,6 +24,9 @@ pub struct Dependencies {
     keys: BTreeSet<(Name, Name)>,
     /// Each view, routine and table with a trigger, with each database that its text may name.
     programs: BTreeSet<(Name, String)>,
+    /// They were read with the privileges that show every key and program.
+    #[serde(default)]
+    pub is_complete: bool,
 }
 
 /// What can change one database.

@@ -17,7 +17,7 @@ mod statement;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use bytes::Bytes;
 use wal::{BinlogPosition, Transaction, TransactionClass};
@@ -29,6 +29,11 @@ use crate::binlog::{
     Assembled, Checksum, Event, EventKind, Payload, RowsEvent, build_payload, events, statement_end,
 };
 use crate::changes::{Dialect, Error};
+
+/// In an agent's data directory: [`Filter::new_unchecked`] as JSON.
+pub const UNCHECKED_FILE: &str = "unchecked_writes.json";
+/// Of the tables that it names.
+const UNCHECKED_MAX: usize = 1000;
 
 /// What a log is for.
 #[derive(Debug, Clone, Default)]
@@ -89,6 +94,8 @@ pub struct Filter {
     dependencies: Dependencies,
     has_new_dependencies: bool,
     influence: Influence,
+    unchecked: BTreeSet<String>,
+    has_new_unchecked: bool,
     /// See [`Filter::keep_rows_before`].
     keeps_rows_before: Option<BinlogPosition>,
     /// The ids of the open transaction's removed table maps.
@@ -106,6 +113,8 @@ impl Filter {
             dialect,
             dependencies,
             has_new_dependencies: false,
+            unchecked: BTreeSet::new(),
+            has_new_unchecked: false,
             keeps_rows_before: None,
             dropped: HashSet::new(),
             unfinished: None,
@@ -120,6 +129,12 @@ impl Filter {
     /// The dependencies, if DDL has added some since the last call. They must be durable before that DDL is.
     pub fn new_dependencies(&mut self) -> Option<&Dependencies> {
         std::mem::take(&mut self.has_new_dependencies).then_some(&self.dependencies)
+    }
+
+    /// The tables whose DML in statement format was removed, although a trigger or view that the account cannot see may
+    /// lead from them to the chosen database. `None` if there is no new one since the last call.
+    pub fn new_unchecked(&mut self) -> Option<&BTreeSet<String>> {
+        std::mem::take(&mut self.has_new_unchecked).then_some(&self.unchecked)
     }
 
     /// `None` for a chunk of which nothing is left.

@@ -37,6 +37,22 @@ pub(super) fn mentions(database: &str, sql: Cursor<'_>, is_wanted: impl Fn(&str)
         || names(sql).any(|(qualifier, _)| qualifier.is_some_and(|it| is_wanted(&it)))
 }
 
+/// The first table that DML changes, or the function that it calls, as `database.name`.
+pub(super) fn target(database: &str, mut sql: Cursor<'_>) -> Option<String> {
+    const BEFORE: &str =
+        "INSERT|REPLACE|UPDATE|SELECT|DO|LOW_PRIORITY|HIGH_PRIORITY|DELAYED|IGNORE|INTO";
+    sql.skip_prefix();
+    if sql.is("DELETE") {
+        sql.skip_past("FROM");
+    } else if sql.is("LOAD|CREATE") {
+        sql.skip_past("TABLE");
+        sql.eat("IF NOT EXISTS");
+    }
+    while sql.eat(BEFORE) || sql.eat_symbol(b'(') {}
+    let (own, name) = sql.qualified_name()?;
+    Some(format!("{}.{name}", own.as_deref().unwrap_or(database)))
+}
+
 /// At the start of `text`, which is the statement of `event` in Unicode.
 pub(super) fn cursor<'a>(text: &'a str, event: &Event) -> Cursor<'a> {
     let (session, flavor) = unicode_session(event);

@@ -3,14 +3,15 @@
 use bytes::Bytes;
 use wal::TransactionClass;
 
-use super::reach::{accessed, cursor, may_change, mentions};
-use super::{Edit, Filter};
+use super::reach::{accessed, cursor, may_change, mentions, target};
+use super::{Edit, Filter, UNCHECKED_MAX};
 use crate::binlog::{
     Checksum, EVENT_MAX, Event, EventHeader, EventKind, QueryCharset, QueryEvent, QueryRole,
     build_event, expand_compressed,
 };
 use crate::changes::statement::{is_dml, query_body};
 use crate::changes::{Error, credentials, statement_text};
+use crate::provider;
 use crate::sql::Cursor;
 
 /// Takes the place of another database's DML. Readers see DML in the chosen database, whose tables are not known.
@@ -53,8 +54,13 @@ impl Filter {
                 let may_change_it =
                     may_change(&database, &text, event, |name| self.scope.has(name))
                         || accessed(event).is_none()
-                            && self.influence.is_set_off_by(&database, sql);
+                            && self.influence.is_set_off_by(&database, sql.clone());
                 if !may_change_it {
+                    if accessed(event).is_none()
+                        && !provider::is_statement(query.text, query.database)
+                    {
+                        self.note_unchecked(&database, sql);
+                    }
                     return Ok(Edit::Drop);
                 } else if !is_own {
                     let (database, text) = (chosen.as_bytes(), TRACE.as_bytes());
@@ -76,6 +82,13 @@ impl Filter {
         };
         let hidden = QueryEvent { status_vars: &status_vars, text: hidden.as_bytes(), ..query };
         Ok(Edit::Replace(build(&event.header, &hidden, checksum)?))
+    }
+
+    fn note_unchecked(&mut self, database: &str, sql: Cursor<'_>) {
+        if !self.dependencies.is_complete && self.unchecked.len() < UNCHECKED_MAX {
+            let table = target(database, sql).unwrap_or_else(|| format!("{database}.*"));
+            self.has_new_unchecked |= self.unchecked.insert(table);
+        }
     }
 }
 

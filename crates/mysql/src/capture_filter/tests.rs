@@ -124,3 +124,30 @@ fn statements_are_kept_removed_or_hidden() {
         );
     }
 }
+
+#[test]
+fn an_unchecked_write_is_named_once_and_without_its_values() {
+    let mut filter = filter(Some("shop"), PLAIN);
+    for (text, expected) in [
+        ("INSERT IGNORE INTO a VALUES ('secret')", Some("hr.a")),
+        ("DELETE FROM a", None),
+        ("UPDATE LOW_PRIORITY `far`.`b` SET n = 1", Some("far.b")),
+        ("SET STATEMENT sql_mode='' FOR DELETE QUICK x FROM c AS x", Some("hr.c")),
+        ("REPLACE d SET n = 1", Some("hr.d")),
+    ] {
+        let (database, text) = (&b"hr"[..], text.as_bytes());
+        let query = QueryEvent {
+            thread_id: 1,
+            seconds: 0,
+            error_code: 0,
+            status_vars: &[],
+            database,
+            text,
+        };
+        let event = statement::build(&header(EventKind::QUERY), &query, Checksum::None).unwrap();
+        let before = filter.unchecked.clone();
+        assert_eq!(chunk(&mut filter, event), None);
+        let new = filter.new_unchecked().and_then(|all| all.difference(&before).next());
+        assert_eq!(new.map(String::as_str), expected);
+    }
+}

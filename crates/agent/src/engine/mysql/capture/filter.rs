@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 
-use plimsoll_mysql::capture_filter::{Dependencies, Filter, Scope};
+use plimsoll_mysql::capture_filter::{Dependencies, Filter, Scope, UNCHECKED_FILE};
 use plimsoll_mysql::changes::Dialect;
 use plimsoll_mysql::server::{self, Session, text};
 use plimsoll_mysql::sql::quoted;
 use plimsoll_mysql::tail::Tailed;
+use plimsoll_mysql_backend::snapshot::hides_objects;
 use plimsoll_node::Error;
 use plimsoll_node::cluster::causes;
 use plimsoll_node::config::AgentConfig;
@@ -48,13 +49,19 @@ impl StoredFilter {
             Disk::system().read(&path)?.and_then(|json| serde_json::from_slice(&json).ok());
         let (is_stored, mut dependencies) = (stored.is_some(), stored.unwrap_or_default());
         let mut known_from = None;
+        let is_complete = scope.database.is_some() && sees_everything(session).await?;
+        let sees_more = is_complete && !dependencies.is_complete;
         // Without a CRC, the log may lack DDL: it has a gap, or follows another server now.
-        if scope.database.is_some() && (!is_stored || start.end_crc.is_none()) {
+        if scope.database.is_some() && (!is_stored || start.end_crc.is_none() || sees_more) {
             if !is_stored && continues_log {
                 known_from = Some(server::binlog_end(session).await?);
             }
             read(session, &mut dependencies).await?;
+            dependencies.is_complete = is_complete;
             Disk::system().replace(&path, &json(&dependencies))?;
+        }
+        if sees_more {
+            Disk::system().replace(&config.data_dir.join(UNCHECKED_FILE), b"[]")?;
         }
         let mut filter = Filter::new(scope, dialect, dependencies);
         if let Some(position) = known_from.filter(|position| *position > start.position) {
@@ -73,12 +80,28 @@ impl StoredFilter {
             let is_removed = super::remove(&self.data_dir, FILE).is_ok();
             tracing::info!(error = causes(&error), is_removed, "cannot store the foreign keys");
         }
+        if let Some(tables) = self.filter.new_unchecked()
+            && let Err(error) =
+                Disk::system().replace(&self.data_dir.join(UNCHECKED_FILE), &json(tables))
+        {
+            tracing::info!(error = causes(&error), "cannot store the tables with unchecked writes");
+        }
         kept
     }
 }
 
-fn json(dependencies: &Dependencies) -> Vec<u8> {
-    serde_json::to_vec(dependencies).expect("plain data")
+fn json(value: &impl serde::Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("plain data")
+}
+
+/// Whether [`read`] finds every foreign key, trigger, view and routine.
+async fn sees_everything(session: &mut Session) -> Result<bool, server::Error> {
+    for privilege in ["TRIGGER", "SHOW VIEW", "SELECT"] {
+        if hides_objects(session, privilege).await? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Adds those that the account can see.
