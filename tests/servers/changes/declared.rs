@@ -122,6 +122,12 @@ async fn an_unknown_definition_ends_only_its_feeds(source: &Server) -> Result<()
         let lines = Feed::after(source, token, flags)?.read().await?;
         ensure!(inserted(&lines) == [&json!({ "n": 7 })], "{lines:#?}");
     }
+    let remedy = ["--snapshot-tables", "d.a", "--allow-missing"];
+    ensure!(error.contains(&remedy.join(" ")), "{error}");
+    let mut feed = Feed::after(source, &start, &remedy)?;
+    for text in [r#""after":{"n":7}"#, "snapshot_end"] {
+        feed.skip_to(text).await?;
+    }
     let dump = ["log", "dump", &source.agent.log.to_string_lossy(), "--json"];
     let text = plimsoll(&dump[..3]).await?;
     if text.contains(r#"d.a {"@1":3000000000}"#) {

@@ -9,7 +9,11 @@ use crate::support::operator::SOON;
 use crate::support::postgres::{Role, Standalone, rows};
 use crate::support::{Context, Result, Signal, ensure, wait};
 
-super::on_each_kind!(labels_and_late_ddl_give_what_select_does, definitions_hold_across_restarts);
+super::on_each_kind!(
+    labels_and_late_ddl_give_what_select_does,
+    definitions_hold_across_restarts,
+    odd_labels_do_not_end_a_feed_for_good
+);
 
 /// SHOW CREATE TABLE prints each of these labels with `?`.
 const VOTES: &str = "CREATE DATABASE shop CHARACTER SET utf8mb4; CREATE TABLE shop.votes (id INT PRIMARY KEY, \
@@ -152,6 +156,42 @@ async fn definitions_hold_across_restarts(kind: Kind) -> Result<()> {
     }
     tail.start()?;
     ensure!(printed(&tail, 4, "v").await? == "👎", "a label is wrong");
+    Ok(())
+}
+
+/// Bits without a label, and a label that only a deleted row had.
+async fn odd_labels_do_not_end_a_feed_for_good(kind: Kind) -> Result<()> {
+    let server = Server::start(kind, 1, "").await?;
+    let bits = "CREATE TABLE shop.bits (id INT PRIMARY KEY, v JSON); INSERT INTO shop.bits VALUES (1, '254'); \
+                SET sql_mode = ''; ALTER TABLE shop.bits MODIFY v SET('a', 'b')";
+    server.run(&format!("{VOTES}; {bits}")).await?;
+    let selected = server.rows("SELECT v FROM shop.bits").await?.concat();
+    let mut tail = Job::tail("reader", server.port, "")?;
+    tail.says("following").await?;
+    server.run("UPDATE shop.bits SET id = 2").await?;
+    ensure!(printed(&tail, 2, "v").await? == selected, "a change has other members");
+    let snapshot = Job::tail("reader", server.port, "--snapshot")?;
+    ensure!(printed(&snapshot, 2, "v").await? == selected, "a snapshot has other members");
+
+    tail.stop(Signal::Interrupt).await?;
+    server
+        .run(
+            "USE shop; BEGIN; INSERT INTO votes VALUES (3, 2, 0); INSERT INTO bits VALUES (4, 'a'); COMMIT; \
+             DELETE FROM votes; INSERT INTO votes VALUES (5, 1, 0)",
+        )
+        .await?;
+    tail.start()?;
+    if kind == Kind::Mariadb || server.rows("SELECT VERSION()").await?.concat().starts_with('9') {
+        ensure!(printed(&tail, 3, "v").await? == "👎", "a label is wrong");
+    } else {
+        let remedy = "--snapshot-tables shop.votes --allow-missing";
+        tail.fails_with(remedy).await?;
+        tail.restart_with(&tail.arguments.clone(), remedy)?;
+    }
+    ensure!(printed(&tail, 4, "v").await? == "a", "the other table has lost a change");
+    ensure!(printed(&tail, 5, "v").await? == "👍", "a label is wrong");
+    server.run("INSERT INTO shop.votes VALUES (6, 2, 0)").await?;
+    ensure!(printed(&tail, 6, "v").await? == "👎", "a label is wrong");
     Ok(())
 }
 

@@ -13,7 +13,7 @@ super::on_each_kind!(unlogged_ddl_puts_no_value_into_another_column);
 
 const SHOP: &str =
     "CREATE DATABASE shop; CREATE TABLE shop.pay (id INT PRIMARY KEY, net INT, tax INT)";
-const REMEDY: &str = "--snapshot-tables shop.pay";
+const REMEDY: &str = "--snapshot-tables shop.pay --allow-missing";
 const TABLES: u64 = 40;
 
 async fn unlogged_ddl_puts_no_value_into_another_column(kind: Kind) -> Result<()> {

@@ -177,7 +177,7 @@ pub fn check_values(row: &RowChange) -> Result<(), Error> {
             }
             Value::UnknownLabel => format!(
                 "whose label the server shows only in a row, of which none was found (to read the table again \
-                 and go on, add --snapshot-tables {} to the feed's options)",
+                 and go on, add --snapshot-tables {} --allow-missing)",
                 row.table.display()
             ),
             _ => return None,

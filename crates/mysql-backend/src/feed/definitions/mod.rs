@@ -330,6 +330,15 @@ mod tests {
     }
 
     #[test]
+    fn an_unselected_table_may_cascade_while_the_keys_are_unknown() {
+        let definitions = Definitions::default();
+        definitions.serve("d.child".parse().unwrap(), None, Monitor::default());
+        assert!(definitions.wants_rows("d", "child") && !definitions.wants_rows("mysql", "user"));
+        assert!(!definitions.may_miss_cascades());
+        assert!(!definitions.wants_rows("d", "parent") && definitions.may_miss_cascades());
+    }
+
+    #[test]
     fn a_procedure_counts_only_if_a_trigger_or_function_may_call_it() {
         let procedure = ["PROCEDURE", "BEGIN SAVEPOINT a; CALL q(); END"];
         assert!(finds(&[["FUNCTION", procedure[1]]]));

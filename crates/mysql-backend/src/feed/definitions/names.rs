@@ -93,7 +93,7 @@ impl Lookup {
             Err(_) if may_stay_unnamed || !is_selected && !self.missed => Ok(None),
             Err(why) => Err(format!(
                 "a row of {0} without column names ({why}; to read the table again and go on, add \
-                 --snapshot-tables {0}, or with --format sql start again with --snapshot)",
+                 --snapshot-tables {0} --allow-missing, or with --format sql start again with --snapshot)",
                 logged.display()
             )),
         }
