@@ -162,10 +162,17 @@ async fn definitions_hold_across_restarts(kind: Kind) -> Result<()> {
 /// Bits without a label, and a label that only a deleted row had.
 async fn odd_labels_do_not_end_a_feed_for_good(kind: Kind) -> Result<()> {
     let server = Server::start(kind, 1, "").await?;
-    let bits = "CREATE TABLE shop.bits (id INT PRIMARY KEY, v JSON); INSERT INTO shop.bits VALUES (1, '254'); \
-                SET sql_mode = ''; ALTER TABLE shop.bits MODIFY v SET('a', 'b')";
-    server.run(&format!("{VOTES}; {bits}")).await?;
-    let selected = server.rows("SELECT v FROM shop.bits").await?.concat();
+    let tables = "CREATE TABLE shop.other (id INT PRIMARY KEY, v CHAR(1)); \
+                  CREATE TABLE shop.bits (id INT PRIMARY KEY, v SET('a', 'b') NOT NULL) ENGINE=MyISAM; \
+                  INSERT INTO shop.bits VALUES (1, 'b'); FLUSH LOCAL TABLES";
+    server.run(&format!("{VOTES}; {tables}")).await?;
+    // No statement stores such bits on every version. The SET follows a header byte and the INT.
+    let file = server.rows("SELECT CONCAT(@@datadir, 'shop/bits.MYD')").await?.concat();
+    let mut row = std::fs::read(&file)?;
+    row[5] = 254;
+    std::fs::write(&file, row)?;
+    ensure!(server.rows("SELECT v, v + 0 FROM shop.bits").await? == ["b|254"], "another layout");
+    let selected = "b";
     let mut tail = Job::tail("reader", server.port, "")?;
     tail.says("following").await?;
     server.run("UPDATE shop.bits SET id = 2").await?;
@@ -176,7 +183,7 @@ async fn odd_labels_do_not_end_a_feed_for_good(kind: Kind) -> Result<()> {
     tail.stop(Signal::Interrupt).await?;
     server
         .run(
-            "USE shop; BEGIN; INSERT INTO votes VALUES (3, 2, 0); INSERT INTO bits VALUES (4, 'a'); COMMIT; \
+            "USE shop; BEGIN; INSERT INTO votes VALUES (3, 2, 0); INSERT INTO other VALUES (4, 'a'); COMMIT; \
              DELETE FROM votes; INSERT INTO votes VALUES (5, 1, 0)",
         )
         .await?;

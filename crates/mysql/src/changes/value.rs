@@ -239,7 +239,7 @@ fn enumerated(column: &Column, number: u64) -> Option<Value> {
 }
 
 /// The lowest bit is the first label. Without labels, the value is the number as text, because it may have 64 bits.
-/// SELECT ignores bits without a label, which a conversion from JSON can leave on MySQL 5.7.
+/// Bits without a label are ignored, as by SELECT.
 fn set(column: &Column, bits: u64) -> Value {
     if column.words.is_empty() {
         return digits(bits);
