@@ -22,7 +22,7 @@ const DEADLINE: Duration = Duration::from_secs(30);
 /// With many tables, the pause is this many times what their test took.
 const PAUSE_FACTOR: u32 = 10;
 /// The server closes a watching session that is silent for so long.
-const SILENCE_SECONDS: u32 = 5;
+const SILENCE_SECONDS: u32 = 10;
 const GUARD_RETRY: Duration = Duration::from_secs(1);
 
 /// Watches from the first table until it is dropped.

@@ -3,9 +3,12 @@
 //! The source's agent writes all definitions into the log (`record`), and readers follow the DDL from there (`tracked`).
 //! `lookup` fills the holes with later definitions, if the log `ahead` shows no DDL in between. `check` notices DDL
 //! that was not logged. From these come the `names` of a table map's columns, and the foreign `keys`.
+//! A server computes the `generated` columns that a row lacks, by their `expressions`.
 
 mod ahead;
 mod check;
+mod expressions;
+mod generated;
 mod history;
 mod keys;
 mod known_labels;
@@ -13,6 +16,7 @@ mod lookup;
 mod names;
 mod question;
 mod record;
+mod recorded;
 mod server;
 mod tracked;
 
@@ -25,19 +29,23 @@ use std::time::Duration;
 use plimsoll_mysql::changes::Label;
 use plimsoll_mysql::changes::defined::Defined;
 use plimsoll_mysql::changes::statement::is_dml;
-use plimsoll_mysql::changes::{Change, DeclaredColumns, Table, may_set_savepoint};
+use plimsoll_mysql::changes::{Change, DeclaredColumns, Row, Table, may_set_savepoint};
 use wal::{Body, LogReader, Lsn};
 
 pub use self::check::{Checker, Comparison};
+pub use self::expressions::missing_generated;
+pub use self::generated::is_partial;
 pub(super) use self::history::{has_new_server, scan};
 pub use self::known_labels::add_known_labels;
 pub(super) use self::lookup::CascadingKey;
 use self::lookup::{CascadingKeys, Lookup};
 pub use self::question::{Answer, Question, Scope};
 pub use self::record::to_records;
+pub use self::recorded::await_definitions;
 use self::server::Server;
 pub use self::tracked::Tracked;
 use super::Tables;
+use super::catch_up::CatchUp;
 use super::monitor::Monitor;
 use crate::catalog::TableName;
 use crate::schema::{self, Context, Ddl, Effect, Kind};
@@ -55,6 +63,8 @@ pub struct Definitions {
     lookup: Option<Mutex<Lookup>>,
     /// The tables that a feed decodes.
     tables: OnceLock<Tables>,
+    /// The rows that it skips need no names.
+    catch_up: OnceLock<CatchUp>,
     // These spare each transaction the lock.
     /// The record that is being read, or 0.
     position: AtomicU64,
@@ -62,6 +72,8 @@ pub struct Definitions {
     is_provisional: AtomicBool,
     /// A table has been defined with a label that is not known.
     lacks_labels: AtomicBool,
+    /// Rows were not decoded, although it is not known whether they cascade to a selected table.
+    may_miss_cascades: AtomicBool,
 }
 
 impl fmt::Debug for Definitions {
@@ -79,7 +91,10 @@ impl Definitions {
     }
 
     /// Gives them to one feed, which decodes only these tables.
-    pub(super) fn serve(&self, tables: Tables, monitor: Monitor) {
+    pub(super) fn serve(&self, tables: Tables, catch_up: Option<CatchUp>, monitor: Monitor) {
+        if let Some(catch_up) = catch_up {
+            self.catch_up.get_or_init(|| catch_up);
+        }
         if self.tables.set(tables).is_ok() {
             self.with(|lookup| lookup.checker.ahead.monitor = monitor);
         }
@@ -193,9 +208,23 @@ impl Definitions {
         self.with(|lookup| lookup.cascading_keys(is_wanted))?
     }
 
+    /// Whether the rows of a table that is not selected were ever passed over while the keys were not known.
+    pub(super) fn may_miss_cascades(&self) -> bool {
+        self.may_miss_cascades.load(Relaxed)
+    }
+
     /// The definition that goes with a table map. For lack of that, it is a server's current one.
     pub(super) fn table(&self, logged: &Table) -> Option<schema::Table> {
         self.with(|lookup| lookup.closest(logged))?
+    }
+
+    /// As [`Checker::complete`], at the position.
+    pub(super) fn complete(&self, image: &mut Row, missing: &[usize]) -> Option<()> {
+        let complete = |lookup: &mut Lookup| {
+            let position = lookup.checker.ahead.position();
+            lookup.checker.complete(position, image, missing)
+        };
+        if self.server.exists() { self.with(complete)? } else { Some(()) }
     }
 
     /// The type that the column had at the position. `column` is `@n` if the binlog has no names.
@@ -240,7 +269,8 @@ impl DeclaredColumns for Definitions {
     }
 
     fn define(&self, logged: &Table) -> Result<Option<Arc<Defined>>, String> {
-        let is_selected = self.tables.get().is_none_or(|tables| tables.wants(logged));
+        let is_selected = self.tables.get().is_none_or(|tables| tables.wants(logged))
+            && !self.catch_up.get().is_some_and(|catch_up| catch_up.skips(logged));
         let defined = self.with(|lookup| lookup.define(logged, is_selected)).unwrap_or(Ok(None))?;
         let mut columns = defined.iter().flat_map(|defined| &defined.columns);
         self.lacks_labels.fetch_or(columns.any(|it| it.labels.contains(&Label::Unknown)), Relaxed);
@@ -256,12 +286,14 @@ impl DeclaredColumns for Definitions {
     }
 
     fn wants_rows(&self, database: &str, table: &str) -> bool {
-        self.tables.get().is_none_or(|tables| {
-            tables.wants_name(database, table)
-                || self
-                    .cascading_keys()
-                    .is_some_and(|keys| keys::reaches(&keys, self.fold(database, table), tables))
-        })
+        let Some(tables) = self.tables.get().filter(|it| !it.wants_name(database, table)) else {
+            return true;
+        };
+        let Some(keys) = self.cascading_keys() else {
+            self.may_miss_cascades.fetch_or(!schema::is_system_database(database), Relaxed);
+            return false;
+        };
+        keys::reaches(&keys, self.fold(database, table), tables)
     }
 }
 
@@ -289,6 +321,15 @@ mod tests {
         });
         assert!(!definitions.has_nested_savepoint("A") && !definitions.has_nested_savepoint("B"));
         assert_eq!(*asked.lock().unwrap(), 1);
+    }
+
+    #[test]
+    fn an_unselected_table_may_cascade_while_the_keys_are_unknown() {
+        let definitions = Definitions::default();
+        definitions.serve("d.child".parse().unwrap(), None, Monitor::default());
+        assert!(definitions.wants_rows("d", "child") && !definitions.wants_rows("mysql", "user"));
+        assert!(!definitions.may_miss_cascades());
+        assert!(!definitions.wants_rows("d", "parent") && definitions.may_miss_cascades());
     }
 
     #[test]
