@@ -80,7 +80,8 @@ impl Job {
         let mut command = Command::new(if self.disk.is_some() { "unshare" } else { PLIMSOLL });
         if let Some(size) = self.disk {
             let script = format!(
-                "mkdir -p ~/.local && mount -t tmpfs -o size={size} none ~/.local && exec \"$0\" \"$@\""
+                "mkdir -p ~/.local && cd ~/.local && mount -t tmpfs -o size={size} none ~/.local && \
+                 cp -a . ~/.local && exec \"$0\" \"$@\""
             );
             command.args(["--mount", "sh", "-c", &script, PLIMSOLL]);
         }
@@ -93,6 +94,13 @@ impl Job {
         end_with_this_thread(&mut command);
         self.process = Some(command.spawn()?);
         Ok(())
+    }
+
+    /// Starts it with a copy of its state, on a file system of this size.
+    pub fn start_on_disk(&mut self, size: &'static str) -> Result<()> {
+        require_mounts()?;
+        self.disk = Some(size);
+        self.start()
     }
 
     pub fn restart_with(&mut self, command: &[String], more: &str) -> Result<()> {

@@ -16,7 +16,8 @@ use crate::support::postgres::{Role, Standalone};
 use crate::support::{Context, Flavor, Result, Signal, ensure, on_one_flavor, wait};
 
 on_one_flavor!(mariadb, Mariadb, #[long] both_commands_wait_for_space definitions_outlive_their_segment
-    #[long] a_pipe_frees_the_log_and_loses_no_line a_script_says_why_it_waits heartbeats_do_not_fill_the_disk);
+    #[long] a_pipe_frees_the_log_and_loses_no_line a_script_says_why_it_waits heartbeats_do_not_fill_the_disk
+    a_new_snapshot_skips_the_backlog);
 
 const SHOP: &str = "CREATE DATABASE shop; \
     CREATE TABLE shop.t (id INT AUTO_INCREMENT PRIMARY KEY, b BLOB); CREATE TABLE shop.marks (id INT PRIMARY KEY)";
@@ -136,6 +137,22 @@ async fn a_pipe_frees_the_log_and_loses_no_line(_: Flavor) -> Result<()> {
         ensure!(is_new_snapshot == (rows > 10), "{first:?}");
     }
     Ok(())
+}
+
+async fn a_new_snapshot_skips_the_backlog(_: Flavor) -> Result<()> {
+    let server = Server::start(Kind::Mariadb, 1, "").await?;
+    server.run(&format!("{SHOP}; INSERT INTO shop.marks VALUES (1)")).await?;
+    let from = format!("mysql://reader@127.0.0.1:{}/shop", server.port);
+    let line = format!("tail --source {from} --tables shop.marks --snapshot");
+    // The pipe may still hold the snapshot, so that stays unfinished.
+    let (mut tail, pipe) = Job::piped(&line, None)?;
+    read(pipe)("snapshot_end").await?;
+    tail.stop(Signal::Kill).await?;
+    server.run(&vec![fill(2); 30].join(";")).await?;
+    server.run("INSERT INTO shop.marks VALUES (2)").await?;
+    tail.start_on_disk("64m")?;
+    tail.prints(1).await?;
+    tail.prints(2).await
 }
 
 async fn a_script_says_why_it_waits(_: Flavor) -> Result<()> {

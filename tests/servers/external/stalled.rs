@@ -26,7 +26,7 @@ async fn ddl_does_not_wait_for_a_stalled_snapshot(kind: Kind) -> Result<()> {
 
     // Nobody waits, and the reader pauses for longer than a frozen process may.
     let (slow, pipe) = stalled(&server).await?;
-    tokio::time::sleep(Duration::from_secs(8)).await;
+    tokio::time::sleep(Duration::from_secs(13)).await;
     let lines = tokio::task::spawn_blocking(move || {
         let mut lines = BufReader::new(pipe).lines().map_while(|line| line.ok());
         lines.position(|line| line.contains("snapshot_end"))
@@ -40,7 +40,7 @@ async fn ddl_does_not_wait_for_a_stalled_snapshot(kind: Kind) -> Result<()> {
 
     let (mut frozen, _pipe) = stalled(&server).await?;
     plimsoll_driver::send(frozen.running()?, Signal::Stop)?;
-    server.run(&alter(10)).await?;
+    server.run(&alter(20)).await?;
     server.only_read()
 }
 

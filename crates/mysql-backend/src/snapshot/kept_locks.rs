@@ -70,7 +70,11 @@ impl KeptLocks {
     }
 
     /// Before each read of the table. Fails if nobody would notice a waiting DDL, so that the snapshot ends.
-    pub async fn add(&mut self, quoted_table: &str) -> Result<(), server::Error> {
+    pub async fn add(
+        &mut self,
+        reader: &mut Session,
+        quoted_table: &str,
+    ) -> Result<(), server::Error> {
         if self.watch.ended.is_cancelled() {
             let why = std::io::Error::other("the snapshot was ended to release its table locks");
             return Err(server::Error::Lost { source: Box::new(why.into()) });
@@ -78,6 +82,8 @@ impl KeptLocks {
         if !self.has_started {
             match self.watch.open().await {
                 Ok(session) => {
+                    // If the server has restarted meanwhile, the reader's id is another session's.
+                    reader.execute("DO 1").await?;
                     tokio::spawn(Box::pin(Arc::clone(&self.watch).run(session)));
                 }
                 Err(error) if self.watch.keeps_locks => return Err(error),

@@ -358,7 +358,7 @@ impl Snapshot {
         scan.table.zone.enter(&mut self.session, &mut self.in_default_zone).await?;
         let table = scan.table.quoted();
         if let Some(locks) = &mut self.kept_locks {
-            locks.add(&table).await?;
+            locks.add(&mut self.session, &table).await?;
         }
         self.reading = true;
         let (session, second) = self.sessions();

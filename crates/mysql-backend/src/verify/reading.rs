@@ -139,7 +139,7 @@ impl Reading {
     async fn rows_of(&mut self, table: &Table, sql: String) -> Result<Vec<Row>, Error> {
         let name = format!("{}.{}", quoted(&table.name.schema), quoted(&table.name.name));
         if let Some(locks) = &mut self.kept_locks {
-            locks.add(&name).await?;
+            locks.add(&mut self.session, &name).await?;
         }
         let found = self.session.rows(sql).await;
         self.release_locks().await?;

@@ -51,16 +51,16 @@ impl Saved {
         out.finish()
     }
 
-    /// The offset after the line that ends the transaction with this token.
+    /// The offset after the first line that ends a transaction with this token. The checkpoints within a table have equal
+    /// tokens, unless it has an integer key.
     fn after(&self, token: &str) -> Option<usize> {
-        let (mut offset, mut found) = (0, None);
-        for line in self.lines.split_inclusive(|byte| *byte == b'\n') {
+        let mut offset = 0;
+        let mut lines = self.lines.split_inclusive(|byte| *byte == b'\n');
+        let is_found = lines.any(|line| {
             offset += line.len();
-            if Head::read(line).and_then(|head| head.end()) == Some(token) {
-                found = Some(offset);
-            }
-        }
-        found
+            Head::read(line).and_then(|head| head.end()) == Some(token)
+        });
+        is_found.then_some(offset)
     }
 }
 
@@ -253,6 +253,13 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn a_token_that_repeats_skips_only_its_first_transaction() {
+        let line = b"{\"token\":\"t.c\",\"last\":true}\n";
+        let saved = Saved { end: String::new(), repeat_from: Some(0), lines: line.repeat(3) };
+        assert_eq!(saved.after("t.c"), Some(line.len()));
+    }
 
     proptest! {
         #[test]

@@ -112,10 +112,14 @@ pub(crate) async fn at_own_server(
         parts.questions.wants_record.store(true, Ordering::Relaxed);
     }
     let mut watch = parts.applied.watch();
-    let is_current = role == MemberRole::Source || is_undated(question) || {
+    let is_current = role == MemberRole::Source || matches!(question, Question::Current(_)) || {
         let waiting = watch.wait_for(|now| now.map(|(lsn, _)| lsn) >= applied);
         matches!(timeout(APPLIED_WITHIN, waiting).await, Ok(Ok(_)))
     };
+    // It may not have the table's definition yet.
+    if !is_current && matches!(question, Question::Evaluate { .. }) {
+        return None;
+    }
     let rows = parts.questions.ask(&server.connection, &parts.log, question);
     let note =
         |error: &server::Error| tracing::debug!(error = causes(error), "definitions not known");

@@ -21,6 +21,8 @@ const SUBSTITUTES: [char; 2] = ['?', char::REPLACEMENT_CHARACTER];
 const AMBIGUOUS: [&str; 6] = ["armscii8", "big5", "cp932", "eucjpms", "sjis", "ujis"];
 /// A recursive query keeps so many members of a SET.
 const MEMBERS_MAX: usize = 8;
+/// Type code.
+const SET: u8 = 248;
 const STEP: &str = "`plimsoll step`";
 
 /// Of one table.
@@ -203,6 +205,8 @@ impl Expressions {
                 (text.is_ascii() || !AMBIGUOUS.contains(&charset)).then_some(())?;
                 format!("_utf8mb4 {}", quote_bytes(text.as_bytes()))
             }
+            // After DDL that is not logged, these may be the labels of a SET, which `literal` takes for a number.
+            (Value::Text(_), None) if image.table.columns[logged].kind.code == SET => return None,
             (other, _) => literal(&image.table.columns[logged], special, other)?,
         };
         Some(format!("{} DEFAULT {given}", self.declaration(at)))

@@ -12,6 +12,7 @@ const UNKNOWN_DATABASE: u16 = 1049;
 const UNKNOWN_TABLE: u16 = 1146;
 const TABLE_DENIED: u16 = 1142;
 const LOCK_WAIT_TIMEOUT: u16 = 1205;
+const INTERRUPTED: u16 = 1317;
 /// DDL keeps a table's definition locked while it commits.
 const LOCK_ATTEMPTS: u32 = 8;
 const SET_NAMES: &str = "SET NAMES utf8mb4";
@@ -135,7 +136,9 @@ impl Question {
         let evaluated = evaluating.await;
         match evaluated {
             Err(error) if error.number().is_some() => {
-                session.execute(SET_NAMES).await.map(|_| Vec::new())
+                session.execute(SET_NAMES).await?;
+                let may_pass = matches!(error.number(), Some(LOCK_WAIT_TIMEOUT | INTERRUPTED));
+                if may_pass { Err(error) } else { Ok(Vec::new()) }
             }
             rows => rows,
         }

@@ -23,11 +23,13 @@ use super::start::UNFINISHED;
 use crate::engine::mysql::definitions;
 use crate::engine::mysql::parts::MysqlParts;
 use crate::engine::mysql::snapshot::open::{Opened, open};
+use crate::engine::mysql::snapshot::position::logged;
 
 /// Each snapshot scans tables, and keeps the server from purging undo logs.
 static SNAPSHOTS: Semaphore = Semaphore::const_new(4);
 /// For the snapshot's last record to be known as committed.
 const COMMITTED_SOON: Duration = Duration::from_secs(10);
+const FREE_EVERY: Duration = Duration::from_millis(100);
 
 /// What the reader has.
 pub(super) enum Start {
@@ -52,6 +54,12 @@ pub(super) async fn begin(
     let permit = SNAPSHOTS.try_acquire();
     let permit =
         permit.map_err(|_| unavailable(format!("{name} is already reading 4 snapshots")))?;
+    if let Start::New { consumer: Some((name, _)), .. } = &start
+        && parts.config.spool.is_some()
+        && !request.options.sql
+    {
+        Box::pin(skip_backlog(parts, name)).await;
+    }
     if !matches!(start, Start::Resumed { .. }) {
         let (log, ask) = (parts.log.reader().clone(), definitions::asker(parts));
         let anew = matches!(start, Start::Added { .. });
@@ -79,6 +87,32 @@ pub(super) async fn begin(
         }
     }));
     Ok(Feed { chunks })
+}
+
+/// Frees the log of an abandoned snapshot while capture catches up. On a small disk, capture would otherwise wait for the
+/// new snapshot, and that for capture.
+async fn skip_backlog(parts: &MysqlParts, name: &ConsumerName) {
+    let is_abandoned = parts.view.borrow().as_ref().is_some_and(|view| {
+        let consumer = view.consumers.iter().find(|consumer| consumer.name == *name);
+        consumer.is_some_and(|consumer| consumer.token.as_deref() == Some(UNFINISHED))
+    });
+    let freeing = async {
+        loop {
+            tokio::time::sleep(FREE_EVERY).await;
+            let Some(lsn) = parts.log.visible().borrow().and_then(Lsn::previous) else { continue };
+            let (name, token) = (name.clone(), UNFINISHED.to_owned());
+            // The next one repeats it.
+            let _ = parts.link.consumer(ConsumerAsk::Acknowledge { name, lsn, token }).await;
+        }
+    };
+    let snapshot = parts.snapshot();
+    if is_abandoned {
+        // If capture does not catch up in time, opening the snapshot fails, and the reader tries again.
+        tokio::select! {
+            _ = logged(&snapshot) => {}
+            () = freeing => {}
+        }
+    }
 }
 
 /// Opens a snapshot that is not older than the reader's position.
