@@ -32,11 +32,7 @@ impl LogUser for Needs {
         facts.holders.extend(own_needs(&self.engine).await?);
         let parts: &Parts = &self.engine.parts;
         // A spool deletes as fast as it captures. Reading every record again would slow both down.
-        let only_rows_after = *parts.shared.only_rows_after.borrow();
-        if parts.config.spool.is_some()
-            && only_rows_after.is_some()
-            && only_rows_after < facts.first
-        {
+        if parts.config.spool.is_some() && has_only_rows(parts, facts) {
             return Ok(());
         }
         let prepared = prepared_for_consumers(parts, facts, &mut self.unfinished).await?;
@@ -56,6 +52,17 @@ impl LogUser for Needs {
         unsaved.map_or(Ok(()), |gtids| gtids.store(log))?;
         Ok(removed)
     }
+}
+
+/// Whether the log is known to have no DDL and no step of XA, and no table definitions that its reader has passed.
+fn has_only_rows(parts: &Parts, facts: &Facts) -> bool {
+    // In this order, a record of definitions is in one of the two.
+    let definitions = *parts.shared.last_definitions.borrow();
+    let only_rows_after = *parts.shared.only_rows_after.borrow();
+    let reader = spool::position(&parts.config, &parts.shared, parts.view.borrow().as_ref());
+    only_rows_after.is_some()
+        && only_rows_after < facts.first
+        && (definitions < facts.first || definitions > reader.max(last_deleted(facts)))
 }
 
 /// The last record that would be deleted.

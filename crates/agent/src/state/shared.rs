@@ -31,8 +31,11 @@ pub(crate) struct Shared {
     /// The first record that the applier may still read, where that is not the one after the applied record. At a
     /// source, that of its log reader.
     pub applier_needs: watch::Sender<Option<wal::Lsn>>,
-    /// At the source: no later record has DDL, table definitions or a step of XA. `None` if that is not known.
+    /// At the source: no later record has DDL or a step of XA, and only `last_definitions` has table definitions. `None` if that
+    /// is not known.
     pub only_rows_after: watch::Sender<Option<wal::Lsn>>,
+    /// At the source: the last record of table definitions.
+    pub last_definitions: watch::Sender<Option<wal::Lsn>>,
     /// The record from which the log is about to be read, for as long as its reader holds this. Only a spool keeps it.
     pub reads_from: watch::Sender<Weak<wal::Lsn>>,
     /// The first record of the oldest file that a reader of the binlog port is in.
@@ -71,6 +74,7 @@ impl Shared {
             router_pause: RouterPause::default(),
             applier_needs: watch::Sender::new(None),
             only_rows_after: watch::Sender::new(None),
+            last_definitions: watch::Sender::new(None),
             reads_from: watch::Sender::new(Weak::new()),
             file_in_use: watch::Sender::new(None),
             applied_tables: watch::Sender::default(),

@@ -9,6 +9,7 @@ use super::definitions::{Answer, Definitions, Question, Scope};
 use super::pattern::Pattern;
 use super::select::Entry;
 use super::{ExcludedColumns, Tables, Warning};
+use crate::schema::Table;
 
 /// Ends each refusal.
 pub(super) const ALLOW: &str = "Correct it, or pass --allow-missing (allow_missing=true)";
@@ -43,6 +44,9 @@ impl Filters<'_> {
     }
 
     fn table(&self, entry: &Entry, counts_databases: bool) -> Option<String> {
+        if self.definitions.defines(|database, table| entry.matches(database, table), |_| true) {
+            return None;
+        }
         let answer = self.definitions.ask(&Question::Tables)?;
         let names = || {
             let names = answer.rows.iter().filter_map(|row| row.first_chunk::<2>());
@@ -59,6 +63,11 @@ impl Filters<'_> {
 
     fn column(&self, entry: &Entry, column: &Pattern) -> Option<String> {
         // In any case, as the entry is applied.
+        let has_it =
+            |table: &Table| table.columns.iter().any(|it| column.matches_in_any_case(&it.name));
+        if self.definitions.defines(|one, other| entry.matches_in_any_case(one, other), has_it) {
+            return None;
+        }
         let listed = self.definitions.ask(&Question::Tables)?;
         let tables = listed.rows.iter().filter_map(|row| row.first_chunk::<2>());
         let tables = tables.filter(|[_, table]| !table.is_empty());

@@ -59,16 +59,16 @@ pub(super) fn unescape(field: &[u8]) -> Vec<u8> {
 impl Rows {
     /// Formats a batch.
     pub fn of(batch: Batch) -> Rows {
-        let bytes =
-            batch.rows.iter().flatten().map(|value| value.as_ref().map_or(2, Vec::len) + 1).sum();
-        let (count, mut text) = (batch.rows.len(), Vec::with_capacity(bytes));
-        for row in batch.rows {
-            for (at, value) in row.iter().enumerate() {
+        let (count, bytes) = (batch.rows.len(), batch.rows.bytes());
+        let mut text = Vec::with_capacity(bytes + bytes / 4);
+        for row in batch.rows.iter() {
+            let width = row.len();
+            for (at, value) in row.enumerate() {
                 match value {
                     Some(value) => escape(value, &mut text),
                     None => text.extend_from_slice(b"\\N"),
                 }
-                text.push(if at + 1 == row.len() { b'\n' } else { b'\t' });
+                text.push(if at + 1 == width { b'\n' } else { b'\t' });
             }
         }
         Rows { table: batch.table, count, last: batch.last, text }
@@ -141,7 +141,8 @@ mod tests {
     #[test]
     fn rows_survive_the_message_and_damage_is_found() {
         let row = vec![Some(b"a\t\\N\n\0".to_vec()), None, Some(Vec::new())];
-        let rows = Rows::of(Batch { table: 7, rows: vec![row.clone()], last: true });
+        let rows =
+            Rows::of(Batch { table: 7, rows: [row.clone()].into_iter().collect(), last: true });
         assert_eq!(rows.values().collect::<Vec<_>>(), [row]);
         assert_eq!(rows.text, b"a\\t\\\\N\\n\0\t\\N\t\n");
         let mut body = rows.encode().unwrap();
@@ -154,7 +155,7 @@ mod tests {
     #[test]
     fn empty_and_highly_compressible_batches_decode() {
         for rows in [Vec::new(), vec![vec![Some(vec![0; 4 << 20])]]] {
-            let rows = Rows::of(Batch { table: 0, rows, last: false });
+            let rows = Rows::of(Batch { table: 0, rows: rows.into_iter().collect(), last: false });
             assert_eq!(Rows::decode(&rows.encode().unwrap()).unwrap(), rows);
         }
     }

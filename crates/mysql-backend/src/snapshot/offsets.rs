@@ -33,8 +33,8 @@ impl Offsets {
         session.execute("SET time_zone=@@GLOBAL.time_zone").await?;
         let digits: Vec<String> = (0..10).map(|digit| format!("SELECT {digit} n")).collect();
         let sql = format!(
-            "WITH digit AS ({}) SELECT t,{} FROM (SELECT LEAST((a.n*1000+b.n*100+c.n*10+d.n)*{STEP},{LAST}) t \
-             FROM digit a,digit b,digit c,digit d) samples ORDER BY t",
+            "SELECT t,{1} FROM (SELECT LEAST((a.n*1000+b.n*100+c.n*10+d.n)*{STEP},{LAST}) t \
+             FROM ({0}) a,({0}) b,({0}) c,({0}) d) samples ORDER BY t",
             digits.join(" UNION ALL "),
             offset_at("t")
         );

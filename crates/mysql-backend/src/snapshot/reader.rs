@@ -14,7 +14,7 @@ use super::catalog::{self, Catalog};
 use super::definition::{Contents, RELEASE};
 use super::kept_locks::KeptLocks;
 use super::table::{self, Storage, Table};
-use super::{Checks, Digest, Error, accounts, labels, programs, watchdog};
+use super::{Checks, Digest, Error, PackedRows, accounts, labels, programs, watchdog};
 use crate::apply::prepared_xids;
 use crate::table_sql::key::{self, Key, KeyColumn, KeyKind, Range};
 use crate::time_zones::TimeZones;
@@ -42,7 +42,7 @@ pub struct Batch {
     /// The number that its [`Scan`] was given.
     pub table: usize,
     /// One value for each of the table's columns, as the text protocol has it, and then those of [`Table::checks`].
-    pub rows: Vec<Row>,
+    pub rows: PackedRows,
     /// The table has no more rows. Such a batch may be empty.
     pub last: bool,
 }
@@ -60,7 +60,7 @@ pub struct Scan<'a> {
     rows: u64,
     /// Rows of the next range.
     limit: usize,
-    pending: Vec<Row>,
+    pending: PackedRows,
     pending_bytes: usize,
     stalls: u32,
 }
@@ -68,7 +68,7 @@ pub struct Scan<'a> {
 impl<'a> Scan<'a> {
     /// At the first row. A batch takes about `batch_bytes` of memory, and at most twice that plus one row.
     pub fn new(table: &'a Table, number: usize, batch_bytes: usize) -> Scan<'a> {
-        let (after, pending) = (None, Vec::new());
+        let (after, pending) = (None, PackedRows::default());
         Scan {
             table,
             number,
@@ -149,7 +149,7 @@ impl<'a> Scan<'a> {
 
     /// Takes the pending rows, and moves the position past them.
     fn batch(&mut self, last: bool) -> Batch {
-        if let Some(row) = self.pending.last() {
+        if let Some(row) = &self.pending.last() {
             let value = |part: &KeyColumn| {
                 let at = self.table.columns.iter().position(|column| column.name == part.name)?;
                 Some(match part.kind {
@@ -344,7 +344,7 @@ impl Snapshot {
         // One row fills no batch, so nothing is sent.
         let (mut scan, (unused, _)) = (Scan::new(table, 0, 1 << 20), mpsc::channel(1));
         let complete = self.select(Digest::query(table, range, rows)?, &mut scan, &unused).await?;
-        Ok(scan.pending.first().filter(|_| complete).and_then(Digest::of))
+        Ok(scan.pending.last().filter(|_| complete).as_ref().and_then(Digest::of))
     }
 
     async fn select(

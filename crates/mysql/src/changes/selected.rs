@@ -180,7 +180,10 @@ impl Selected {
     ///
     /// # Errors
     /// The column whose value is not of its type.
-    pub fn row(&self, selected: Vec<Option<Vec<u8>>>) -> Result<Row, &str> {
+    pub fn row<C: AsRef<[u8]> + Into<Vec<u8>>>(
+        &self,
+        selected: impl IntoIterator<Item = Option<C>>,
+    ) -> Result<Row, &str> {
         let mut selected = selected.into_iter();
         let mut values = Vec::with_capacity(self.table.columns.len());
         for (index, column) in self.table.columns.iter().enumerate() {
@@ -188,7 +191,7 @@ impl Selected {
             let label = matches!(column.kind.code, ENUM | SET).then(|| selected.next()).flatten();
             let value = match (cell, label.flatten()) {
                 (None, _) => Some(Value::Null),
-                (Some(number), Some(label)) => labeled(column, &number, &label),
+                (Some(number), Some(label)) => labeled(column, number.as_ref(), label.as_ref()),
                 (Some(bytes), None) => convert(column, bytes),
             };
             values.push((index, value.ok_or(column.name.as_str())?));
@@ -197,13 +200,13 @@ impl Selected {
     }
 }
 
-fn convert(column: &Column, bytes: Vec<u8>) -> Option<Value> {
+fn convert(column: &Column, bytes: impl AsRef<[u8]> + Into<Vec<u8>>) -> Option<Value> {
     let text = match column.kind.code {
-        STRING => return Some(value::text(column, bytes)),
-        VECTOR => return value::vector(&bytes),
-        GEOMETRY => return value::geometry(&bytes),
-        JSON => return Some(value::document_text(json::escape_controls(bytes))),
-        _ => String::from_utf8(bytes).ok()?,
+        STRING => return Some(value::text(column, bytes.into())),
+        VECTOR => return value::vector(bytes.as_ref()),
+        GEOMETRY => return value::geometry(bytes.as_ref()),
+        JSON => return Some(value::document_text(json::escape_controls(bytes.into()))),
+        _ => str::from_utf8(bytes.as_ref()).ok()?,
     };
     let width = usize::from(column.kind.meta);
     // Parsing a number drops the padding of ZEROFILL.

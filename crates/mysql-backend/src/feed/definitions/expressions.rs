@@ -250,7 +250,7 @@ impl Evaluation {
         (without_options(shown.get(1)?) == self.definition).then_some(())?;
         let cell =
             |text: &String| if text == "-" { Some(None) } else { hex::decode(text).ok().map(Some) };
-        let cells = cells.iter().map(cell).collect::<Option<_>>()?;
+        let cells: Vec<_> = cells.iter().map(cell).collect::<Option<_>>()?;
         let mut computed = Vec::new();
         for ((_, found), &logged) in
             self.selected.row(cells).ok()?.values.into_iter().zip(&self.places)

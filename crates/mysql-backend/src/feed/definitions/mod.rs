@@ -166,6 +166,21 @@ impl Definitions {
         self.server.is_unreachable()
     }
 
+    /// Whether the log defines such a table at the position. Unlike a question, it does not wait for the binlog's end.
+    pub(super) fn defines(
+        &self,
+        has_name: impl Fn(&str, &str) -> bool,
+        is_right: impl Fn(&schema::Table) -> bool,
+    ) -> bool {
+        let find = |lookup: &mut Lookup| {
+            let tracked = lookup.tracked();
+            let names = tracked.names().filter(|it| has_name(&it.database, &it.name));
+            let names: Vec<_> = names.cloned().collect();
+            names.iter().any(|name| tracked.table(name).is_some_and(|it| is_right(&it)))
+        };
+        self.with(find).unwrap_or(false)
+    }
+
     /// A server's current answer.
     pub(super) fn ask(&self, question: &Question) -> Option<Arc<Answer>> {
         self.server.ask(question)

@@ -292,6 +292,10 @@ impl Tracked {
         self.schema.tables.get(name)
     }
 
+    pub(super) fn names(&self) -> impl Iterator<Item = &TableName> {
+        self.schema.tables.keys().chain(self.unparsed.keys())
+    }
+
     /// `None` if its columns are in doubt.
     pub(super) fn table(&mut self, name: &TableName) -> Option<Table> {
         self.get(name).filter(|it| !it.doubts(Doubt::Columns) && !it.columns.is_empty()).cloned()

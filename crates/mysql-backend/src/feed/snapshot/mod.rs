@@ -29,6 +29,9 @@ use super::{Warning, line};
 use crate::snapshot::{Batch, Catalog, Error, Storage, Table, quoted};
 use crate::table_sql::key::Key;
 
+/// A guess at a line's size without its values.
+const LINE_BYTES: usize = 256;
+
 /// What a snapshot's lines begin with.
 #[derive(Serialize)]
 struct Position<'a> {
@@ -226,10 +229,11 @@ impl Lines {
 
     /// One line for each row.
     pub fn rows(&mut self, batch: Batch) -> Result<Vec<u8>, Error> {
-        let (mut out, reader) = (Vec::new(), Arc::clone(&self.tables[batch.table]));
+        let reader = Arc::clone(&self.tables[batch.table]);
         let (table, count) = (reader.selected.table(), batch.rows.len());
+        let mut out = Vec::with_capacity(2 * batch.rows.bytes() + count * LINE_BYTES);
         let failed = |why: String| Error::Failed(format!("table {}: {why}", table.display()));
-        for (number, row) in (1..).zip(batch.rows) {
+        for (number, row) in (1..).zip(batch.rows.iter()) {
             let row = reader.selected.row(row);
             let mut row =
                 row.map_err(|column| failed(format!("column {column} has an invalid value")))?;

@@ -11,6 +11,9 @@ const READING: [&str; 9] =
     ["SELECT", "SHOW", "SET", "START", "SAVEPOINT", "ROLLBACK", "COMMIT", "DO", "KILL"];
 /// What a SET or START must not contain.
 const LASTING: [&str; 6] = ["GLOBAL", "PERSIST", "PERSIST_ONLY", "PASSWORD", "WRITE", "FOR"];
+/// After this, GLOBAL names a variable that is only read.
+const BEFORE_VALUE: [Token<'_>; 3] =
+    [Token::Symbol(b'='), Token::Symbol(b'@'), Token::Symbol(b'@')];
 
 /// Every session calls this before it is handed out, so a refused server is never changed.
 pub(super) fn admit_version(flavor: Flavor, version: &str, external: bool) -> Result<(), Error> {
@@ -48,8 +51,9 @@ pub(super) fn admit_statement(sql: &[u8]) -> Result<(), Error> {
             }
             [first, second] if first.is("XA") => second.is("RECOVER"),
             [first, second, ..] if first.is("START") && !second.is("TRANSACTION") => false,
-            [first, rest @ ..] if first.is_any(&["SET", "START"]) => {
-                !rest.iter().any(|it| it.is_any(&LASTING))
+            [first, ..] if first.is_any(&["SET", "START"]) => {
+                let is_read = |at: usize| statement[..at].ends_with(&BEFORE_VALUE);
+                !statement.iter().enumerate().any(|(at, it)| it.is_any(&LASTING) && !is_read(at))
             }
             [first, ..] => first.is_any(&READING),
         };
@@ -80,6 +84,7 @@ mod tests {
             "ROLLBACK;START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY",
             "SELECT @@GLOBAL.read_only, 'a;DROP TABLE t' FROM `;SET GLOBAL`;XA RECOVER",
             "SET SESSION lock_wait_timeout=1;",
+            "SET time_zone=@@GLOBAL.time_zone",
             "SET STATEMENT lock_wait_timeout=0 FOR SELECT 1 FROM t",
             "BEGIN NOT ATOMIC DECLARE v TYPE OF d.t.c DEFAULT 1;SELECT v;END",
         ] {
@@ -89,6 +94,7 @@ mod tests {
             "SELECT 1; set global read_only=0",
             "SET @@global.read_only=0",
             "SET PERSIST x=1",
+            "SET time_zone=@@GLOBAL.time_zone, @@GLOBAL.read_only=0",
             "SET SESSION TRANSACTION READ WRITE",
             "/* x */ FLUSH BINARY LOGS",
             "START REPLICA",

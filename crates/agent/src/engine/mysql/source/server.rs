@@ -326,7 +326,9 @@ impl Source for Mysql {
         executed.due(last).or_else(|| {
             let definitions = self.definitions.take()?;
             executed.count(&definitions);
-            only_rows_after.send_replace(Some(last.next()));
+            let last_definitions = &self.parts.shared.last_definitions;
+            only_rows_after.send_modify(|after| *after = (*after).max(*last_definitions.borrow()));
+            last_definitions.send_replace(Some(last.next()));
             Some(definitions)
         })
     }
