@@ -163,6 +163,22 @@ async fn grows(what: &str, count: &Cell<u64>, by: u64) -> Result<()> {
     .await
 }
 
+/// On a busy machine, the writer makes tables stale faster than they are copied. It then pauses those writes.
+async fn honors(progress: &Progress, tokens: u64) -> Result<()> {
+    let honored = grows("tokens are honored", &progress.token_reads, tokens);
+    let pausing = async {
+        tokio::time::sleep(SOON / 2).await;
+        progress.only_undoable.set(true);
+        std::future::pending().await
+    };
+    let result = tokio::select! {
+        result = honored => result,
+        never = pausing => never,
+    };
+    progress.only_undoable.set(false);
+    result
+}
+
 async fn kill(
     play: &Playground,
     mut random: Choices,
@@ -174,7 +190,7 @@ async fn kill(
         if number < DURING_COPY {
             pause::reached(pg).await?;
         } else if random.pick(0..3) > 0 {
-            grows("tokens are honored", &progress.token_reads, 1).await?;
+            honors(progress, 1).await?;
         }
         grows("writes go on", &progress.commits, random.pick(5..40)).await?;
         let kind = if number < FEW { number % 3 } else { random.pick(0..3) };
@@ -215,7 +231,7 @@ async fn kill(
         }
     }
     pause::resume(pg).await?;
-    grows("tokens are honored", &progress.token_reads, 5).await?;
+    honors(progress, 5).await?;
     progress.done.set(true);
     Ok(())
 }
