@@ -51,7 +51,8 @@ async fn read(parts: &StorageParts, found: &mpsc::Sender<Found>) {
     let mut wait = FIRST;
     loop {
         tokio::select! {
-            () = tokio::time::sleep(wait) => {}
+            // A spool's reader checks each frame soon, and no other log could repair it.
+            () = tokio::time::sleep(wait), if parts.config.spool.is_none() => {}
             () = parts.shared.damage() => {}
         }
         wait = EVERY;

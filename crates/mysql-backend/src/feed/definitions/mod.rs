@@ -166,17 +166,22 @@ impl Definitions {
         self.server.is_unreachable()
     }
 
-    /// Whether the log defines such a table at the position. Unlike a question, it does not wait for the binlog's end.
+    /// Whether the log defines such a table at the position, or soon after it. Unlike a question, it does not wait for the binlog's end.
     pub(super) fn defines(
         &self,
         has_name: impl Fn(&str, &str) -> bool,
         is_right: impl Fn(&schema::Table) -> bool,
     ) -> bool {
-        let find = |lookup: &mut Lookup| {
-            let tracked = lookup.tracked();
+        let has_it = |tracked: &mut Tracked| {
             let names = tracked.names().filter(|it| has_name(&it.database, &it.name));
             let names: Vec<_> = names.cloned().collect();
             names.iter().any(|name| tracked.table(name).is_some_and(|it| is_right(&it)))
+        };
+        let find = |lookup: &mut Lookup| {
+            has_it(lookup.tracked())
+                // A first run begins just before its definitions.
+                || !lookup.tracked().is_recorded
+                    && lookup.checker.ahead.recorded(Lsn::FIRST).is_some_and(has_it)
         };
         self.with(find).unwrap_or(false)
     }
