@@ -36,7 +36,8 @@ impl Offsets {
             "SELECT t,{1} FROM (SELECT LEAST((a.n*1000+b.n*100+c.n*10+d.n)*{STEP},{LAST}) t \
              FROM ({0}) a,({0}) b,({0}) c,({0}) d) samples ORDER BY t",
             digits.join(" UNION ALL "),
-            offset_at("t")
+            // On MariaDB 11.8, FROM_UNIXTIME(0) is NULL.
+            offset_at("GREATEST(t,1)")
         );
         let rows = session.rows(sql).await?;
         let samples =

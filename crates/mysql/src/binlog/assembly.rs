@@ -351,7 +351,8 @@ impl Assembler {
 
     fn events(&mut self) -> Bytes {
         let events = self.buffer.split().freeze();
-        if self.buffer.capacity() > KEEP_BUFFER_BYTES {
+        // Even an empty rest keeps the whole allocation.
+        if self.buffer.capacity() > KEEP_BUFFER_BYTES || events.len() > 2 * PIECE_BYTES {
             self.buffer = BytesMut::new();
         }
         events

@@ -46,7 +46,8 @@ impl FullDisk {
         let from =
             args.from.as_mut().filter(|from| !matches!(from.as_str(), "earliest" | "latest"));
         let path = consumer.as_ref().map(|name| state.join(format!("undelivered-{name}.zst")));
-        let undelivered = path.map(|path| Undelivered::open(path, from)).transpose()?;
+        let excluded = args.content.exclude_columns.clone();
+        let undelivered = path.map(|path| Undelivered::open(path, from, excluded)).transpose()?;
         let printer = Printer::new(script, args.snapshot, undelivered.clone())?;
         let undelivered = undelivered.zip(consumer).filter(|_| !args.no_ack);
         Ok((FullDisk { undelivered, advice, has_failed: false }, printer))

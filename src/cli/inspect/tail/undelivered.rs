@@ -16,6 +16,7 @@ use wal::Disk;
 
 use super::head::Head;
 use super::stdout;
+use crate::explain::{Code, Coded};
 
 /// The largest transaction that can be saved, as output.
 const TRANSACTION_BYTES: usize = 4 << 20;
@@ -29,6 +30,8 @@ struct Saved {
     end: String,
     /// The offset of the first line to repeat. `None` if the next run takes a new snapshot instead.
     repeat_from: Option<usize>,
+    /// The `--exclude-columns` that the lines were made with.
+    excluded: Option<String>,
     /// Those that are delivered are kept too, so that a token in `--from` is found.
     #[serde(skip)]
     lines: Vec<u8>,
@@ -82,6 +85,7 @@ struct Output {
     reached: Option<(String, u64)>,
     /// The stored position still asks for a new snapshot.
     is_in_snapshot: bool,
+    excluded: Option<String>,
 }
 
 impl Output {
@@ -107,6 +111,7 @@ impl Output {
         (repeat_from.is_some() || self.is_in_snapshot).then(|| Saved {
             end: end.to_owned(),
             repeat_from,
+            excluded: self.excluded.clone(),
             lines,
         })
     }
@@ -147,10 +152,28 @@ pub(super) struct Undelivered(Arc<Mutex<State>>);
 
 impl Undelivered {
     /// `from` is a position in `--from`. If the saved lines have it, it is replaced by their end, which the log has.
-    pub fn open(path: PathBuf, from: Option<&mut String>) -> anyhow::Result<Undelivered> {
+    pub fn open(
+        path: PathBuf,
+        from: Option<&mut String>,
+        excluded: Option<String>,
+    ) -> anyhow::Result<Undelivered> {
         let earlier = Disk::system().read(&path)?.as_deref().map(Saved::read).transpose();
         let mut earlier = earlier.with_context(|| format!("{} is damaged", path.display()))?;
-        let (output, tried, moved_at) = (Output::default(), String::new(), Instant::now());
+        let repeats = |saved: &&Saved| saved.repeat_from.is_some() || from.is_some();
+        if let Some(saved) = earlier.as_ref().filter(repeats)
+            && excluded.is_some()
+            && excluded != saved.excluded
+        {
+            let text = format!(
+                "{} has lines that the last run's reader may have lost, and they were made with other \
+                 --exclude-columns. Repeat the last command into a file to get them, or delete that file if the \
+                 reader has handled them",
+                path.display()
+            );
+            return Err(Coded::new(Code::CONSUMER_OPTIONS, text).into());
+        }
+        let (output, tried, moved_at) =
+            (Output { excluded, ..Output::default() }, String::new(), Instant::now());
         let mut state = State { path, output, earlier: None, saved: None, tried, moved_at };
         if let Some((from, saved)) = from.zip(earlier.as_mut()) {
             saved.repeat_from = saved.after(from);
@@ -257,8 +280,22 @@ mod tests {
     #[test]
     fn a_token_that_repeats_skips_only_its_first_transaction() {
         let line = b"{\"token\":\"t.c\",\"last\":true}\n";
-        let saved = Saved { end: String::new(), repeat_from: Some(0), lines: line.repeat(3) };
-        assert_eq!(saved.after("t.c"), Some(line.len()));
+        assert_eq!(saved(line.repeat(3)).after("t.c"), Some(line.len()));
+    }
+
+    fn saved(lines: Vec<u8>) -> Saved {
+        Saved { end: String::new(), repeat_from: Some(0), excluded: Some("d.t.a".into()), lines }
+    }
+
+    #[test]
+    fn lines_are_not_repeated_under_other_exclusions() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("undelivered");
+        fs::write(&path, saved(Vec::new()).compressed().unwrap()).unwrap();
+        for (excluded, opens) in [(None, true), (Some("d.t.a"), true), (Some("d.t.b"), false)] {
+            let opened = Undelivered::open(path.clone(), None, excluded.map(str::to_owned));
+            assert_eq!(opened.is_ok(), opens, "{excluded:?}");
+        }
     }
 
     proptest! {

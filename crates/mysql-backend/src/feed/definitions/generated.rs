@@ -44,7 +44,7 @@ impl Checker {
         let last = self.evaluated.take().filter(|(question, _)| *question == evaluation.question);
         let answer = last.map(|(_, answer)| answer).or_else(|| self.ask(&evaluation.question))?;
         let is_complete = evaluation.complete(&answer, image).is_some();
-        self.evaluated = Some((evaluation.question, answer)).filter(|_| is_complete);
+        self.evaluated = is_complete.then_some((evaluation.question, answer));
         Some(())
     }
 }
