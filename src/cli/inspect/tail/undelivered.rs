@@ -165,8 +165,8 @@ impl Undelivered {
             && excluded != saved.excluded
         {
             let text = format!(
-                "{} has lines that the last run's reader may have lost, and they were made with other \
-                 --exclude-columns. Repeat the last command into a file to get them, or delete that file if the \
+                "{0} has lines that the last run's reader may have lost, and they were made with other \
+                 --exclude-columns. Repeat the last command into a file to get them, or delete {0} if the \
                  reader has handled them",
                 path.display()
             );
