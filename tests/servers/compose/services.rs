@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write;
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -13,6 +12,7 @@ use tempfile::TempDir;
 use crate::packaging::{capture, files_in};
 use crate::support::operator::SOON;
 use crate::support::playground::{PLIMSOLL, Signal, end_with_this_thread, send};
+use crate::support::ports::free_port;
 use crate::support::postgres::{Role, Standalone};
 use crate::support::{Context, Result, ensure, wait};
 
@@ -66,14 +66,8 @@ impl Services {
         let service = waiting.remove("postgres").context("no PostgreSQL")?;
         let postgres = start_postgres(project, &service).await?;
         let mut ports = BTreeMap::from([(("postgres".to_owned(), 5432), postgres.address.port())]);
-        let mut held = Vec::new();
         for key in waiting.keys().flat_map(|name| PORTS.map(|port| (name.clone(), port))) {
-            // Below the ephemeral range, so that no client's connection takes the port meanwhile.
-            let bind =
-                |_| TcpListener::bind(("127.0.0.1", rand::random_range(10_000..32_768))).ok();
-            let listener = (0..100).find_map(bind).context("no free port")?;
-            ports.insert(key, listener.local_addr()?.port());
-            held.push(listener);
+            ports.insert(key, free_port()?);
         }
         let mut services = Services {
             directory: tempfile::tempdir()?,
@@ -85,7 +79,6 @@ impl Services {
             let done = services.initialize(project, name, server).await;
             done.with_context(|| services.logs())?;
         }
-        drop(held);
         while !waiting.is_empty() {
             let ready = waiting.iter().find(|(_, service)| {
                 let mut needed = service["depends_on"].as_object().into_iter().flatten();
