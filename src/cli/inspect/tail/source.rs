@@ -13,7 +13,7 @@ use wal::{LogReader, Lsn};
 use super::agents::Agent;
 use super::full_disk::FullDisk;
 use super::script::Script;
-use super::{Args, WITHIN, follower};
+use super::{Args, WITHIN, follower, stdout};
 use crate::cli::embedded::{Embedded, final_alarm};
 use crate::client::agents::Agents;
 use crate::client::api::CoordinatorAddress;
@@ -29,6 +29,8 @@ use crate::terminal::output::note;
 
 /// After this, the feed starts at the beginning of the log.
 const DEFINITIONS_WAIT: Duration = Duration::from_secs(30);
+/// The follower notices a closed output at its next progress line. There are none while heartbeats pause on a full disk.
+const CLOSED_MAX: Duration = Duration::from_secs(7);
 
 #[derive(serde::Deserialize)]
 struct AgentStatus {
@@ -83,6 +85,16 @@ fn choose_start(args: &mut Args, is_sql: bool) -> anyhow::Result<bool> {
     Ok(starts_now)
 }
 
+/// `open_at`: when standard output was last seen open.
+fn check_output(open_at: &mut Instant) -> std::io::Result<()> {
+    match stdout::check_open() {
+        Ok(()) => *open_at = Instant::now(),
+        Err(error) if open_at.elapsed() > CLOSED_MAX => return Err(error),
+        Err(_) => {}
+    }
+    Ok(())
+}
+
 pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::Result<ExitCode> {
     let url = ExternalUrl::parse(url).map_err(|why| Usage(format!("--source: {why}")))?;
     let is_narrowed = url
@@ -105,8 +117,9 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
     let past_gap = format!("delete {}, and pass --snapshot", state.path.display());
     let (log, waits_until) = (state.log_dir(), Instant::now() + DEFINITIONS_WAIT);
     let (mut full_disk, printer) = FullDisk::new(&state.path, &mut args, script)?;
-    let mut feed = Some((printer, args));
+    let (mut feed, mut open_at) = (Some((printer, args)), Instant::now());
     Embedded::start(state, config, past_gap)?.watch(|cluster, status| {
+        check_output(&mut open_at)?;
         let Some(member) = status.members.first().filter(|member| member.live) else {
             return Ok(());
         };
