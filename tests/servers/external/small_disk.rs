@@ -194,5 +194,15 @@ async fn heartbeats_do_not_fill_the_disk(_: Flavor) -> Result<()> {
         tail.prints(id).await?;
     }
     ensure!(!tail.said().contains("PLM"), "{}", tail.said());
-    Ok(())
+
+    let (mut tail, pipe) = Job::piped(&line, Some("32m"))?;
+    tail.says("following").await?;
+    // The last progress line comes within this time.
+    tokio::time::sleep(Duration::from_secs(8)).await;
+    drop(pipe);
+    wait::until("tail notices the closed pipe", SOON, async || {
+        ensure!(tail.running().is_err(), "it runs");
+        Ok(())
+    })
+    .await
 }
