@@ -78,6 +78,11 @@ impl World {
             options.extend(["--agent-option", option]);
         }
         let play = Playground::start_with(flavor, &options).await?;
+        // Only the events change the source. On a busy machine, the readers can slow it for seconds.
+        let table = "[coordinator]\nreplace_slow_source = false";
+        operator::edit(&play, "coordinator-1", "[coordinator]", table)?;
+        play.restart("coordinator-1").await?;
+        operator::protected(&play, "").await?;
         // Then a replica's binlog has positions that look like the source's.
         if choices.pick(0..2) == 1 {
             for agent in ["s2-agent", "s3-agent"] {

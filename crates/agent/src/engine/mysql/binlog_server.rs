@@ -16,6 +16,7 @@ use plimsoll_replication::archive::Archive;
 use plimsoll_replication::report::{self, ConsumerAsk, MemberRole};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -32,6 +33,9 @@ use crate::storage::archived::Archived;
 const OPEN_AGAIN: Duration = Duration::from_secs(2);
 const REPORT_EVERY: Duration = Duration::from_millis(200);
 const SOURCE_ANSWERS: Duration = Duration::from_secs(2);
+
+/// Each lookup logs in at every replica. Those of many readers at once would all time out, and again at each retry.
+static POSITION_LOOKUPS: Semaphore = Semaphore::const_new(2);
 
 /// Does nothing without `[agent.binlog]`.
 pub(super) fn start(parts: &MysqlParts, stop: &CancellationToken) {
@@ -167,6 +171,7 @@ impl Member for MysqlParts {
     }
 
     async fn replica_has(&self, position: &BinlogPosition) -> Option<bool> {
+        let _turn = POSITION_LOOKUPS.acquire().await.ok()?;
         let controls = self.link.controls();
         let source = controls.source?;
         let mut none_has = Some(false);

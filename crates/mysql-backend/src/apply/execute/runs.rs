@@ -85,6 +85,9 @@ impl Worker<'_> {
         if !changed.iter().all(|table| self.engines.rolls_back(table)) {
             return Ok(None);
         }
+        if self.parallel.tuner.has_fixed_runs() {
+            self.keys.reset_budget();
+        }
         let Some((tables, related)) =
             Box::pin(self.keys.for_run(&mut self.session, &changed)).await?
         else {

@@ -91,6 +91,11 @@ impl Tuner {
         }
     }
 
+    /// Then the number of runs does not depend on the server's speed.
+    pub fn has_fixed_runs(&self) -> bool {
+        matches!(self.fixed, Some((_, Some(_))))
+    }
+
     pub fn run_bytes(&self) -> usize {
         self.fixed.and_then(|(_, bytes)| bytes).unwrap_or(self.run_bytes).clamp(1, BYTES_MAX / 2)
     }

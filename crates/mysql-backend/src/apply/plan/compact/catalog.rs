@@ -41,6 +41,11 @@ impl Catalog {
         *self = Catalog { paid_at: self.paid_at, ..Catalog::default() };
     }
 
+    /// The next queries do not wait for the earlier ones to be paid for.
+    pub fn reset_budget(&mut self) {
+        self.paid_at = None;
+    }
+
     /// The tables to compact in a batch. `changed` has each transaction's tables.
     pub(crate) async fn for_batch(
         &mut self,
