@@ -32,6 +32,8 @@ const POLL: Duration = Duration::from_millis(200);
 const ALARM_AFTER: Duration = Duration::from_secs(2);
 /// After these, the source can never send the log's next transaction. Another server may still catch up.
 const FINAL: [Code; 3] = [Code::BINLOG_PURGED, Code::BINLOG_POSITION, Code::LOST_ITS_TAIL];
+/// These name tables, so another text is news.
+const OF_TABLES: [Code; 2] = [Code::POSTGRES_DIVERGED, Code::POSTGRES_VALUE];
 /// A full disk causes these too. They are about a cluster's quorum.
 const OF_FULL_DISK: [Code; 2] = [Code::OWN_LOG_ASIDE, Code::QUORUM_LACKS];
 
@@ -176,7 +178,11 @@ impl Embedded {
         for alarm in now {
             match self.alarms.iter_mut().find(|(known, _)| known.code == alarm.code) {
                 None => self.alarms.push((alarm.clone(), Some(Instant::now()))),
-                Some((_, unshown)) => {
+                Some((known, unshown)) => {
+                    if OF_TABLES.contains(&alarm.code) && known.text != alarm.text {
+                        known.clone_from(alarm);
+                        unshown.get_or_insert_with(Instant::now);
+                    }
                     if unshown.take_if(|since| since.elapsed() >= ALARM_AFTER).is_some() {
                         note(format!("warning: {} ({})", without_advice(alarm), alarm.code));
                         if alarm.code == Code::OTHER_SERVER {

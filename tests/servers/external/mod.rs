@@ -18,6 +18,7 @@ mod server;
 mod small_disk;
 mod stalled;
 mod unlogged;
+mod unusual_ddl;
 mod urls;
 mod workload;
 

@@ -59,12 +59,21 @@ pub struct Server {
 impl Server {
     /// `more` are lines for its option file.
     pub async fn start(kind: Kind, server_id: u32, more: &str) -> Result<Server> {
+        let version = std::env::var("PLIMSOLL_TEST_VERSION").ok();
+        Server::start_version(kind, version.as_deref(), server_id, more).await
+    }
+
+    pub async fn start_version(
+        kind: Kind,
+        version: Option<&str>,
+        server_id: u32,
+        more: &str,
+    ) -> Result<Server> {
         let (installed, flavor) = match kind {
             Kind::Mariadb => (ServerFlavor::Mariadb, Flavor::Mariadb),
             _ => (ServerFlavor::Mysql, Flavor::Mysql),
         };
-        let version = std::env::var("PLIMSOLL_TEST_VERSION").ok();
-        let version = if kind == Kind::Mysql57 { Some("5.7") } else { version.as_deref() };
+        let version = if kind == Kind::Mysql57 { Some("5.7") } else { version };
         let (installation, home) = (Installation::find(installed, version)?, server_directory()?);
         copy_template(&installation, &home.path().join("data"))?;
         let mut ports = ReservedPorts::default();

@@ -25,7 +25,11 @@ impl CatchUp {
 
     /// Whether the snapshot reads the whole table, so that none of its changes is delivered.
     pub(super) fn skips(&self, logged: &Table) -> bool {
-        let (name, Cursor { table, key, .. }) = ((&logged.database, &logged.name), &self.cursor);
+        self.skips_name((&logged.database, &logged.name))
+    }
+
+    pub(super) fn skips_name(&self, name: (&String, &String)) -> bool {
+        let Cursor { table, key, .. } = &self.cursor;
         self.added.wants_name(name.0, name.1)
             && (name > (&table.0, &table.1) || name == (&table.0, &table.1) && key.is_empty())
     }

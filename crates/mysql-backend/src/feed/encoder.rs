@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use plimsoll_mysql::binlog::Event;
 use plimsoll_mysql::changes::line::{NamedTable, Opening, check_values, field};
-use plimsoll_mysql::changes::statement::{excerpt, is_dml};
+use plimsoll_mysql::changes::statement::{excerpt, is_dml, unicode_session};
 use plimsoll_mysql::changes::{
     self, Change, Changes, Dialect, Envelope, Numbered, RowChange, TableCache, Value, credentials,
 };
+use plimsoll_mysql::server::Flavor;
 use plimsoll_node::token::Token;
 use serde::Serialize;
-use wal::TransactionClass;
+use wal::{Lsn, TransactionClass};
 
 use super::cascades::{Cascade, Cascades};
 use super::catch_up::CatchUp;
@@ -22,7 +23,7 @@ use super::{
     Committed, Definitions, Error, Language, Out, Shape, Step, Tables, Warning, ddl_warnings,
     is_partial, line, numbered,
 };
-use crate::schema::Ddl;
+use crate::schema::{Ddl, TableName};
 
 /// What a feed's lines hold.
 pub struct Content {
@@ -117,6 +118,7 @@ impl Encoder {
         out: &mut Out<'_>,
     ) -> Result<(), Error> {
         let (lsn, timestamp) = (step.record.lsn, step.record.timestamp);
+        self.shaping.exposure.begin();
         self.definitions.see(&step.record.body);
         if step.starts_epoch() {
             self.forget();
@@ -166,7 +168,11 @@ impl Encoder {
                 && is_dml(&text, &event)
                 && self.tables.may_be_changed_by(&database, &text, &event)
             {
-                return Err(line::statement_error(&self.language, envelope, &excerpt(&text)));
+                let shown = match self.shaping.shape.excluded.0.is_empty() {
+                    true => excerpt(&text),
+                    false => "(hidden, because columns are excluded)".to_owned(),
+                };
+                return Err(line::statement_error(&self.language, envelope, &shown));
             }
         }
         Ok(())
@@ -277,24 +283,31 @@ impl Encoder {
         let Change::Statement { database, text, event } = &change else { return Ok(()) };
         let rewrites = self.definitions.follow(&change);
         self.forget();
-        if !self.tables.wants_change(&change) {
-            return Ok(());
-        }
+        let (lsn, is_wanted) = (current.envelope.lsn, self.tables.wants_change(&change));
         if matches!(self.language, Language::Json) {
-            let (mut ddl, excluded) =
-                (Ddl::of(database, text, event), &self.shaping.shape.excluded);
-            ddl.changes_rows |= rewrites;
-            let has_rows = current.class == TransactionClass::CreateSelect;
-            ddl_warnings::check_excluded(
-                &ddl,
-                has_rows,
-                current.envelope.lsn,
-                &self.tables,
-                excluded,
-            )?;
-            self.warnings.extend(ddl_warnings::of(&ddl, current.envelope.lsn, &self.tables));
+            self.refuse_unknown_cascades(lsn)?;
+            let mut ddl = Ddl::of(database, text, event);
+            self.shaping.exposure.follow(&ddl);
+            if is_wanted {
+                ddl.changes_rows |= rewrites;
+                let has_rows = current.class == TransactionClass::CreateSelect
+                    || !current.dialect.mariadb && may_precede_rows(text, event);
+                self.shaping.exposure.check_ddl(&ddl, has_rows, &self.tables, lsn)?;
+                self.warnings.extend(ddl_warnings::of(&ddl, lsn, &self.tables));
+            }
         }
-        self.add(Item::Change(change), current, out)
+        if is_wanted { self.add(Item::Change(change), current, out) } else { Ok(()) }
+    }
+
+    fn refuse_unknown_cascades(&self, lsn: Lsn) -> Result<(), Error> {
+        let mut stopped = self.definitions.take_stopped();
+        stopped.retain(|(TableName { database, name }, _)| {
+            self.tables.wants_name(database, name)
+                && !self.catch_up.as_ref().is_some_and(|it| it.skips_name((database, name)))
+        });
+        let names: Vec<_> = stopped.iter().map(|(name, _)| name.to_string()).collect();
+        let Some((_, why)) = stopped.pop() else { return Ok(()) };
+        Err(Error::Unknowable { lsn, tables: names.join(","), why })
     }
 
     fn add(&mut self, item: Item, current: &mut Current, out: &mut Out<'_>) -> Result<(), Error> {
@@ -357,6 +370,15 @@ impl Encoder {
         }
         Ok(out.end_line()?)
     }
+}
+
+/// MySQL 5.7, and later ones without InnoDB, log the rows of a CREATE TABLE ... SELECT as the next transaction. Its
+/// definition is printed as by SHOW CREATE TABLE.
+fn may_precede_rows(text: &str, event: &Event) -> bool {
+    let has_other_engine = text.contains(") ENGINE=") && !text.contains(") ENGINE=InnoDB");
+    // Only MySQL 8 and later show their flavor in a statement's event.
+    let is_atomic = unicode_session(event).1 == Flavor::Mysql && !has_other_engine;
+    text.contains(" (\n  ") && !is_atomic
 }
 
 fn is_ddl(change: &Change) -> bool {

@@ -32,13 +32,24 @@ pub enum Error {
     },
     /// DDL has given the values of excluded columns other names.
     #[error(
-        "after the DDL at LSN {lsn}, the values of an excluded column would be delivered as {columns}. Add that to \
+        "from LSN {lsn} on, the values of an excluded column would be delivered as {columns}. Add that to \
          --exclude-columns, and pass --change-filters --allow-missing"
     )]
     Exposed {
         lsn: Lsn,
         /// As entries of the filter.
         columns: String,
+    },
+    /// DDL after which the server may or may not cascade.
+    #[error(
+        "the changes of {tables} cannot be known after LSN {lsn}: {why}. Then add --snapshot-tables {tables} \
+         --allow-missing"
+    )]
+    Unknowable {
+        lsn: Lsn,
+        /// As entries of the filter.
+        tables: String,
+        why: String,
     },
     /// An XA COMMIT without its XA PREPARE.
     #[error("LSN {lsn} commits the XA transaction {xid}, whose XA PREPARE is not in this log")]
@@ -74,6 +85,7 @@ impl Error {
             | Error::Changes { .. }
             | Error::Inexpressible { .. }
             | Error::Exposed { .. }
+            | Error::Unknowable { .. }
             | Error::NotPrepared { .. }
             | Error::NoBeginning { .. } => ErrorClass::Fatal,
         }
@@ -86,6 +98,7 @@ impl Error {
             Error::Changes { source, .. } => source.code(),
             Error::Inexpressible { .. } => Code::UNSAID,
             Error::Exposed { .. } => Code::FEED_FILTER,
+            Error::Unknowable { .. } => Code::FEED_UNLOGGED,
             Error::NotPrepared { .. } | Error::NoBeginning { .. } => Code::LOG_GONE,
             Error::Ended(_) | Error::Output(_) => Code::FEED_FULL,
         }

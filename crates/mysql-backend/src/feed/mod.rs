@@ -29,6 +29,7 @@ mod definitions;
 mod encoder;
 mod error;
 mod excluded;
+mod exposure;
 mod feeds;
 mod generated;
 mod labels;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use plimsoll_mysql::changes::{self, Detail, Envelope, Table};
 use plimsoll_node::explain::Code;
 
+use super::exposure::Exposure;
 use super::shape::TableShape;
 use super::{Definitions, Error, Shape, Warning};
 use crate::catalog::TableName;
@@ -19,6 +20,7 @@ const TABLES_MAX: usize = 8192;
 
 pub(super) struct Shaping {
     pub shape: Shape,
+    pub exposure: Exposure,
     definitions: Arc<Definitions>,
     /// By the address of each decoded table, which is kept alive here.
     tables: HashMap<usize, (Arc<Table>, Arc<TableShape>)>,
@@ -28,7 +30,8 @@ pub(super) struct Shaping {
 
 impl Shaping {
     pub fn new(shape: Shape, definitions: Arc<Definitions>) -> Shaping {
-        Shaping { shape, definitions, tables: HashMap::new(), reported: HashSet::new() }
+        let exposure = Exposure::new(shape.excluded.clone(), Arc::clone(&definitions));
+        Shaping { shape, exposure, definitions, tables: HashMap::new(), reported: HashSet::new() }
     }
 
     pub fn forget(&mut self) {
@@ -46,6 +49,7 @@ impl Shaping {
         if let Some((_, shape)) = self.tables.get(&address) {
             return Ok(Arc::clone(shape));
         }
+        self.exposure.check_rows(table, envelope.lsn)?;
         let (name, mut types) = ((table.database.clone(), table.name.clone()), Vec::new());
         if table.detail == Detail::Full {
             for column in &table.columns {

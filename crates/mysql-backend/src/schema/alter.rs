@@ -11,8 +11,8 @@ use super::parse::{Alteration, Exchange, Key};
 use super::partitions::{self, Effect, Maintenance};
 use super::session::{Session, mode};
 use super::{
-    Column, Doubt, Generated, IndexKind, Lost, Origin, Schema, Table, TableName, alter_columns,
-    alter_keys, engine, tables,
+    Cause, Column, Doubt, ForeignKey, Generated, IndexKind, Lost, Origin, Schema, Table, TableName,
+    alter_columns, alter_keys, engine, tables,
 };
 
 pub fn follow(
@@ -76,16 +76,33 @@ pub fn follow(
         exchange_partition(edit, name, exchange, other);
     }
     if let Some(to) = clauses.rename_to.as_ref().filter(|&to| to != name) {
-        if session.mariadb && clauses.count > 1 {
-            // If the other clauses make MariaDB copy the table, it loses foreign keys.
-            let reason =
-                format!("ALTER TABLE renames and changes {name}, which may lose foreign keys");
-            let involved = |table: &Table| {
-                table.foreign_keys.iter().any(|key| table.name == *name || key.parent == *name)
-            };
-            edit.make_stale_where(involved, Doubt::Keys, &reason);
+        if clauses.count > 1 {
+            doubt_foreign_keys(edit, session, name);
         }
         tables::rename(edit, &[(name.clone(), to.clone())], if_exists);
+    }
+}
+
+/// If the other clauses of an ALTER TABLE ... RENAME make the server copy the table, its foreign keys may be lost.
+fn doubt_foreign_keys(edit: &mut Edit<'_>, session: &Session, name: &TableName) {
+    if session.mariadb || session.version < 80_000 {
+        let reason = format!("ALTER TABLE renames and changes {name}, which may lose foreign keys");
+        let involved = |table: &Table| {
+            table.foreign_keys.iter().any(|key| table.name == *name || key.parent == *name)
+        };
+        edit.make_stale_where(involved, Doubt::Keys, &reason);
+    } else if session.version < 90_600 {
+        // The catalog has the new name, and InnoDB's cache the old one. Later versions log what they cascade.
+        let why = format!(
+            "one ALTER TABLE has renamed and changed its parent {name}, after which MySQL may not cascade until it \
+             is restarted or the foreign key is added again; do one of these first"
+        );
+        let refers = |key: &ForeignKey| key.parent == *name && key.cascades();
+        let is_child = |it: &Table| it.name != *name && it.foreign_keys.iter().any(refers);
+        for child in edit.names_where(is_child) {
+            let lost = Lost { why: why.clone(), cause: Cause::Differs };
+            edit.table_mut(&child).into_iter().for_each(|child| child.lost = Some(lost.clone()));
+        }
     }
 }
 

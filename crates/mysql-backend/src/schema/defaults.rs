@@ -101,6 +101,10 @@ pub fn filled(
             false => implicit(session, column).ok_or("is NOT NULL and has no default"),
         };
     };
+    // With PREPARE or SET STATEMENT, the logged sql_mode is not the one in which the text was read.
+    if default.sql.contains('\\') {
+        return Err("has a backslash in its default");
+    }
     // The server prints an expression and parses it again.
     let expression = default.parenthesized || column.details.blob;
     match &default.literal {

@@ -138,7 +138,8 @@ pub enum Cause {
     Unknown,
     /// PostgreSQL cannot hold one of them.
     Value,
-    /// PostgreSQL had other rows than the source. They are replaced only on request.
+    /// PostgreSQL had other rows than the source, or the source's cascades cannot be known. They are replaced only on
+    /// request.
     Differs,
 }
 

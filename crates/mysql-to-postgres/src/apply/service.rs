@@ -245,7 +245,7 @@ impl Applier {
             status.applied = applied.filter(|_| summary.is_complete && different.0.is_empty());
             status.needed = needed;
             status.stale.clone_from(&summary.stale);
-            status.stopped = self.copier.obstacle(summary).or_else(|| summary.stopped.clone());
+            status.stopped = summary.alarm(self.copier.obstacle(summary));
             status.error.take_if(|_| has_advanced);
         });
         Ok(())

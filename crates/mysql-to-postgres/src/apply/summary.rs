@@ -48,6 +48,16 @@ fn listed(mut items: Vec<String>, separator: &str) -> String {
     items.join(separator)
 }
 
+/// One alarm that hides no table of the other.
+fn joined(first: Option<Coded>, second: Option<Coded>) -> Option<Coded> {
+    match (first, second) {
+        (Some(first), Some(Coded { code, text })) => {
+            Some(Coded::new(first.code, format!("{}. Also {code}: {text}", first.text)))
+        }
+        (first, second) => first.or(second),
+    }
+}
+
 /// The schemas and names of the tables that `verify` has found different.
 type Different = BTreeSet<(String, String)>;
 
@@ -110,6 +120,16 @@ impl Summary {
         let summary = Summary::of(replica, &notable, different, member);
         let current = std::mem::take(&mut self.current);
         *self = Summary { current, is_new: self.is_new, notable: Some(notable), ..summary };
+    }
+
+    /// [`Summary::stopped`], or else what keeps tables from being copied. That hides no table that has stopped for good.
+    pub fn alarm(&self, obstacle: Option<Coded>) -> Option<Coded> {
+        let lasting = self.stopped.clone().filter(|it| it.code == Code::POSTGRES_DIVERGED);
+        match obstacle {
+            Some(obstacle) if obstacle.code == Code::POSTGRES_VALUE => lasting.or(Some(obstacle)),
+            Some(obstacle) => joined(Some(obstacle), lasting),
+            None => self.stopped.clone(),
+        }
     }
 
     /// Call once the changes are committed.
@@ -185,9 +205,11 @@ impl Summary {
                 stale,
                 ", ",
             ),
-            stopped: alarm(Code::POSTGRES_DIVERGED, "", differing, ". ")
-                .or_else(|| alarm(Code::POSTGRES_VALUE, "", unfit, ". "))
-                .or(blocked),
+            stopped: joined(
+                alarm(Code::POSTGRES_DIVERGED, "", differing, ". "),
+                alarm(Code::POSTGRES_VALUE, "", unfit, ". "),
+            )
+            .or(blocked),
             ..Summary::default()
         }
     }

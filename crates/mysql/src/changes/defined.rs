@@ -26,9 +26,12 @@ impl DefinedColumn {
         Charset::named(self.charset.as_ref()?.as_bytes())
     }
 
-    /// Whether the table map gives no other character set.
+    /// Whether the table map gives no character set that decodes differently.
     pub fn has_charset_of(&self, logged: &Column) -> bool {
-        self.charset.is_none() || logged.charset.is_none_or(|it| self.known_charset() == Some(it))
+        let is_alike = |other: Charset| {
+            self.known_charset().is_some_and(|own| own == other || own.is_utf8() && other.is_utf8())
+        };
+        self.charset.is_none() || logged.charset.is_none_or(is_alike)
     }
 }
 

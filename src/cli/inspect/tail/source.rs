@@ -109,7 +109,9 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
         args.embedded.state_dir.clone().map_or_else(|| StateDir::default_path("tail", &job), Ok)?;
     let mut state = StateDir::open(&path)?;
     (state.keeps_passwords, state.has_narrowed_filter) = (script.is_some(), is_narrowed);
-    let verb = if state.is_new() { "following" } else { "resuming" };
+    // An earlier run may have ended before it had a position.
+    let has_log = LogReader::open(&state.log_dir()).is_ok_and(|log| log.written().is_some());
+    let verb = if has_log { "resuming" } else { "following" };
     // The agent holds a snapshot back by itself.
     let needs_definitions = starts_now || state.is_new() && !args.snapshot;
     let config = state.configure(&source, None)?;

@@ -95,7 +95,9 @@ struct Course {
 fn plain_kind(column: &Column) -> Kind {
     match &column.kind {
         Kind::Text { charset, .. } => {
-            Kind::Text { length: 0, fixed: false, charset: charset.clone() }
+            // They decode alike, and the binlog lacks MariaDB's `old_mode`, which says what `utf8` means.
+            let charset = if charset == "utf8mb3" { "utf8mb4" } else { charset };
+            Kind::Text { length: 0, fixed: false, charset: charset.to_owned() }
         }
         Kind::Binary { .. } => Kind::Binary { length: 0, fixed: false },
         Kind::Enum(_) => Kind::Enum(Vec::new()),

@@ -103,6 +103,11 @@ impl Lookup {
         is_alter && rewrites
     }
 
+    /// [`Tracked::stopped`] of the statement that was just followed.
+    pub fn take_stopped(&mut self) -> Vec<(TableName, String)> {
+        self.tracked.as_mut().map(|it| take(&mut it.stopped)).unwrap_or_default()
+    }
+
     /// Whether [`Lookup::see`] needs the record.
     pub fn is_concerned(body: &Body) -> bool {
         match body {

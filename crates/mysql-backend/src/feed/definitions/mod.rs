@@ -149,6 +149,24 @@ impl Definitions {
         self.with(|lookup| lookup.follow((database, text), event, is_alter)).unwrap_or(false)
     }
 
+    /// The tables whose cascades cannot be known after the DDL that was just followed, and why.
+    pub(super) fn take_stopped(&self) -> Vec<(schema::TableName, String)> {
+        self.with(Lookup::take_stopped).unwrap_or_default()
+    }
+
+    /// The followed definitions of the tables whose names `has_name` accepts, unless their columns are in doubt.
+    pub(super) fn followed(
+        &self,
+        has_name: impl Fn(&schema::TableName) -> bool,
+    ) -> Vec<schema::Table> {
+        let find = |lookup: &mut Lookup| {
+            let tracked = lookup.tracked();
+            let names: Vec<_> = tracked.names().filter(|it| has_name(it)).cloned().collect();
+            names.iter().filter_map(|name| tracked.table(name)).collect()
+        };
+        self.with(find).unwrap_or_default()
+    }
+
     /// Whether a row may have a label that is not known.
     pub(super) fn lacks_labels(&self) -> bool {
         self.lacks_labels.load(Relaxed)

@@ -12,8 +12,8 @@ use super::{Question, Scope};
 use crate::schema::{Kind, RowDefinition, Table, TableName, is_system_database};
 
 const UNKNOWN: &str = "its definition at this position is not known";
-const AMBIGUOUS: &str = "its definition was changed without a statement in the binlog, and the row may be from before \
-                         or after that";
+const AMBIGUOUS: &str = "its definition is not what the logged DDL gives, as after DDL with sql_log_bin=0, and the row \
+                         may have either";
 
 /// Which definition a row has, where the table was changed without a statement in the log.
 #[derive(Debug, PartialEq, Eq)]

@@ -50,6 +50,8 @@ pub struct Tracked {
     pub(super) is_recorded: bool,
     /// They were read at another server than the record's.
     pub(super) is_inherited: bool,
+    /// The tables whose cascades cannot be known after the last statement, and why.
+    pub(super) stopped: Vec<(TableName, String)>,
 }
 
 fn may_cascade(table: &ExportedTable) -> bool {
@@ -133,6 +135,7 @@ impl Tracked {
             schema: Schema { context, tables: BTreeMap::new() },
             unparsed: BTreeMap::new(),
             unknown_keys: BTreeSet::new(),
+            stopped: Vec::new(),
             at,
             read_until: None,
             has_doubts: false,
@@ -206,6 +209,7 @@ impl Tracked {
         (database, text): (&str, &str),
         event: &Event,
     ) -> bool {
+        self.stopped.clear();
         if lsn <= self.at {
             return false;
         }
@@ -227,7 +231,12 @@ impl Tracked {
             // A later statement shows only if this one is forgotten.
             let table =
                 change.after.as_ref().and_then(|after| self.schema.tables.get_mut(&after.name));
-            table.into_iter().for_each(|table| table.lost = None);
+            if let Some(table) = table
+                && let Some(lost) =
+                    table.lost.take().filter(|it| it.cause == schema::Cause::Differs)
+            {
+                self.stopped.push((table.name.clone(), lost.why));
+            }
             if change.before.is_some_and(|before| self.unknown_keys.remove(&before.name)) {
                 still_unknown.extend(change.after.map(|after| after.name));
             }

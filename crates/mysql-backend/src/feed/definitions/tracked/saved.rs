@@ -111,6 +111,7 @@ impl Tracked {
             has_doubts: saved.has_doubts,
             is_recorded: saved.is_recorded,
             is_inherited: saved.is_inherited,
+            stopped: Vec::new(),
         };
         tracked.advance(log, position, monitor).map(|()| Some(tracked))
     }
