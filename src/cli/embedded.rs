@@ -15,11 +15,12 @@ use plimsoll_coordinator::{MemberStatus, Status};
 use plimsoll_mysql::capture_filter::UNCHECKED_FILE;
 use plimsoll_node::config::Config;
 use tokio_util::sync::CancellationToken;
+use wal::Lsn;
 
 use crate::client::api::{Api, CoordinatorAddress};
 use crate::explain::{Code, Coded};
 use crate::renewal::Renewals;
-use crate::setup::external::state_dir::StateDir;
+use crate::setup::external::state_dir::{StateDir, TARGET};
 use crate::setup::invitations::service::JoinableCoordinator;
 use crate::terminal::escape::clean;
 use crate::terminal::logging::start_log;
@@ -50,6 +51,13 @@ pub(super) struct Options {
     pub state_dir: Option<PathBuf>,
 }
 
+/// When a run ends by itself.
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+pub(super) enum Until {
+    /// Once it has caught up with the source as of its start.
+    Now,
+}
+
 pub(super) struct Embedded {
     pub state: StateDir,
     /// Advice to the user about a gap.
@@ -66,6 +74,8 @@ pub(super) struct Embedded {
     unchecked: BTreeSet<String>,
     progress: (String, Instant),
     is_capturing: bool,
+    /// Once it is set, the command ends when the target has applied this record.
+    goal: Arc<OnceLock<Lsn>>,
 }
 
 impl Embedded {
@@ -106,7 +116,25 @@ impl Embedded {
             unchecked: BTreeSet::new(),
             progress,
             is_capturing: false,
+            goal: Arc::default(),
         })
+    }
+
+    /// Makes `mirror` end once its target has everything that the source has committed now.
+    pub fn until(self, until: Option<Until>) -> anyhow::Result<Embedded> {
+        if until.is_some() {
+            let (goal, feeds) = (Arc::clone(&self.goal), Arc::clone(&self.feeds));
+            let ask = move || goal.set(feeds.wait().source_end());
+            std::thread::Builder::new().spawn(ask).context("cannot start a thread")?;
+        }
+        Ok(self)
+    }
+
+    /// A target reports a position only while every table has the log up to it, and has committed it with the rows.
+    fn has_caught_up(&self, status: &Status) -> bool {
+        let target = status.members.iter().find(|it| it.name == TARGET && it.seeding.is_none());
+        let applied = target.and_then(|target| target.applied_lsn);
+        self.goal.get().is_some_and(|goal| applied >= Some(goal.get()))
     }
 
     /// Shows the members' alarms, and calls `on_status` with each new status, until that fails or the command ends.
@@ -126,6 +154,10 @@ impl Embedded {
             on_status(&mut self, &status)?;
             self.show_alarms(&status);
             self.show_unchecked();
+            if self.has_caught_up(&status) {
+                note("caught up");
+                return Ok(());
+            }
         }
     }
 

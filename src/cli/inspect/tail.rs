@@ -21,6 +21,7 @@ mod sink;
 mod source;
 mod stdout;
 mod undelivered;
+mod until;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -104,6 +105,10 @@ pub struct Args {
     /// again. This snapshot is resumable. Omit the option once it has ended.
     #[arg(long, value_name = "TABLES", value_parser = crate::setup::table_filter)]
     snapshot_tables: Option<String>,
+    /// End with status 0 once everything that the source had committed at the start is delivered, after
+    /// a snapshot if there is one, and the position is stored. The position of a pipe still trails.
+    #[arg(long, value_enum, value_name = "WHEN", conflicts_with = "clusters")]
+    until: Option<embedded::Until>,
     /// Output format.
     #[arg(long, value_enum, default_value = "json")]
     format: Format,
@@ -200,8 +205,15 @@ fn consumer(text: &str) -> Result<ConsumerName, String> {
     ConsumerName::new(text).map_err(|error| error.to_string())
 }
 
-/// Runs until standard output is closed or the feed is refused.
-pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
+/// Runs until `--until`, or until standard output is closed or the feed is refused.
+pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+    match args.until {
+        Some(_) => follow(args).map_err(until::unless_delivered),
+        None => follow(args),
+    }
+}
+
+fn follow(mut args: Args) -> anyhow::Result<ExitCode> {
     let script = match args.format {
         Format::Json if args.place.is_some() || args.without_triggers => {
             return Err(usage("--place and --without-triggers are for --format sql"));

@@ -49,6 +49,10 @@ pub struct Args {
     /// If the source has purged or lost transactions, copy the tables again in place.
     #[arg(long)]
     resync: bool,
+    /// End with status 0 once the tables are copied, and the target has everything that the source had
+    /// committed at the start.
+    #[arg(long, value_enum, value_name = "WHEN")]
+    until: Option<embedded::Until>,
     #[command(flatten)]
     tables: Tables,
     /// Accept an entry of --include or --exclude that matches no table yet, instead of refusing to start.
@@ -114,6 +118,7 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let mut mirror = Mirror { may_resync: args.resync, has_resynced: false, phase: String::new() };
     let past_gap = "pass --resync, which copies the tables again in place".to_owned();
     Embedded::start(state, config, past_gap)?
+        .until(args.until)?
         .watch(|cluster, status| mirror.on_status(cluster, status))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -15,6 +15,7 @@ pub mod random_tables;
 mod resume;
 mod script;
 pub mod selected;
+mod service;
 mod snapshot;
 mod transactions;
 

@@ -130,6 +130,26 @@ impl Job {
         Ok(())
     }
 
+    /// Waits until it ends with status 0.
+    pub async fn succeeds(&mut self) -> Result<()> {
+        let code = self.ended().await?;
+        ensure!(code == Some(0), "{code:?}: {}", self.said());
+        Ok(())
+    }
+
+    /// Starts it, with the output of this run in a pipe.
+    pub fn start_piped(&mut self) -> Result<PipeReader> {
+        let (reader, writer) = std::io::pipe()?;
+        self.pipe = Some(writer);
+        self.start().map(|()| reader)
+    }
+
+    /// The `id` of each new row that the runs have printed, in order.
+    pub fn ids(&self) -> Result<Vec<String>> {
+        let ids = self.changes()?.into_iter().filter_map(|change| change["after"]["id"].as_u64());
+        Ok(ids.map(|id| id.to_string()).collect())
+    }
+
     async fn ended(&mut self) -> Result<Option<i32>> {
         let process = self.process.as_mut().context("not started")?;
         let ended = wait::until("it ends", SOON, async || process.try_wait()?.context("it runs"));

@@ -19,6 +19,7 @@ mod small_disk;
 mod stalled;
 mod unlogged;
 mod unusual_ddl;
+mod until;
 mod urls;
 mod workload;
 

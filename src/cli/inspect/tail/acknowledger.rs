@@ -2,12 +2,12 @@
 
 use std::io;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use super::agents::Agent;
-use super::stdout;
+use super::{WITHIN, stdout};
 use crate::cluster::ConsumerName;
 use crate::terminal::output::note;
 
@@ -19,6 +19,8 @@ const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(60);
 /// Dropping it makes a last attempt.
 pub(super) struct Acknowledger {
     owed: Arc<Mutex<Option<String>>>,
+    /// Until when the last attempt is repeated.
+    insists: Arc<OnceLock<Instant>>,
     running: Option<(SyncSender<()>, JoinHandle<io::Result<()>>)>,
 }
 
@@ -31,8 +33,10 @@ impl Acknowledger {
     ) -> io::Result<Acknowledger> {
         let (owed, (wake, woken)) = (Arc::default(), sync_channel(1));
         let worker = Worker { agents, consumer, label, owed: Arc::clone(&owed), failures: 0 };
-        let thread = std::thread::Builder::new().spawn(move || worker.run(&woken))?;
-        Ok(Acknowledger { owed, running: Some((wake, thread)) })
+        let insists = Arc::<OnceLock<Instant>>::default();
+        let deadline = Arc::clone(&insists);
+        let thread = std::thread::Builder::new().spawn(move || worker.run(&woken, &deadline))?;
+        Ok(Acknowledger { owed, insists, running: Some((wake, thread)) })
     }
 
     /// Reports that the consumer runs, and has the lines up to `token`.
@@ -52,6 +56,13 @@ impl Acknowledger {
             }
             None => Ok(()),
         }
+    }
+
+    /// As [`Acknowledger::report`], and waits until the last position is stored.
+    pub fn settle(&mut self, token: Option<String>) -> io::Result<()> {
+        self.insists.get_or_init(|| Instant::now() + WITHIN);
+        self.report(token)?;
+        self.finish()
     }
 
     fn finish(&mut self) -> io::Result<()> {
@@ -80,7 +91,7 @@ struct Worker {
 }
 
 impl Worker {
-    fn run(mut self, woken: &Receiver<()>) -> io::Result<()> {
+    fn run(mut self, woken: &Receiver<()>, deadline: &OnceLock<Instant>) -> io::Result<()> {
         let (mut unstored, mut sent_at) = (None, Instant::now());
         loop {
             let woken =
@@ -96,7 +107,11 @@ impl Worker {
                 unstored.take_if(|_| is_stored);
             }
             if woken == Err(RecvTimeoutError::Disconnected) {
-                return Ok(());
+                let Some(deadline) = unstored.as_ref().and(deadline.get()) else { return Ok(()) };
+                if *deadline < Instant::now() {
+                    let text = "the position could not be stored, so the next run repeats lines";
+                    return Err(io::Error::other(text));
+                }
             }
             std::thread::sleep(ACK_EVERY);
         }

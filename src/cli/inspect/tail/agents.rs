@@ -25,6 +25,8 @@ pub(super) enum End {
     Lost(String),
     /// A permanent failure.
     Refused(Coded),
+    /// The run has delivered all that `--until` asks for.
+    CaughtUp,
 }
 
 impl End {
@@ -49,6 +51,7 @@ impl End {
     pub fn text(&self) -> &str {
         match self {
             End::Lost(text) | End::Refused(Coded { text, .. }) => text,
+            End::CaughtUp => "the run has caught up",
         }
     }
 }
@@ -100,6 +103,18 @@ impl Agent {
             return Err(End::of_response(status, &text));
         }
         watched(body, silence).map_err(|error| End::Lost(error.to_string()))
+    }
+
+    /// The LSN up to which a feed has everything that the source has committed now.
+    pub fn source_end(&self) -> Result<u64, End> {
+        let (client, address) = match self {
+            Agent::Own(feeds) => return Ok(feeds.source_end().get()),
+            Agent::Remote(client, address) => (client, address),
+        };
+        let answer = client.get(address, "/v1/changes/end");
+        let answer = answer.map_err(|error| End::Lost(causes(&error)))?;
+        let body = answer.text.as_bytes();
+        Head::read(body).and_then(|it| it.lsn).ok_or_else(|| End::of_response(answer.status, body))
     }
 
     /// Stores the consumer's offset. Without a token, it only reports that the consumer runs.

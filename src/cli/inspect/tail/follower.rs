@@ -14,6 +14,7 @@ use super::acknowledger::Acknowledger;
 use super::agents::{Agent, End};
 use super::head::{Head, Warning};
 use super::sink::Sink;
+use super::until::{self, Goal};
 use super::{Args, Format};
 use crate::explain::{Code, Coded};
 use crate::terminal::output::note;
@@ -27,7 +28,7 @@ const SNAPSHOT_ATTEMPTS: u32 = 10;
 /// A row of 1 GiB, its bytes in base64, before and after.
 const LINE_MAX: u64 = 4 << 30;
 
-/// Runs until the feed is refused, or the sink fails. `label` begins its messages.
+/// Runs until `--until`, or until the feed is refused or the sink fails. `label` begins its messages.
 pub(super) fn run(
     agents: Vec<Agent>,
     args: Args,
@@ -41,6 +42,7 @@ pub(super) fn run(
     let mut tail = Tail {
         acknowledger: acknowledger.transpose()?,
         applied: args.from.clone().filter(|from| is_sql && is_token(from)),
+        goal: args.until.map(|_| Goal::ask(agents.clone())).transpose()?,
         args,
         sink,
         label,
@@ -59,6 +61,7 @@ pub(super) fn run(
         let end = tail.follow(agent)?;
         tail.flush()?;
         match end {
+            End::CaughtUp => return Ok(tail.finish()?),
             End::Refused(why) if why.code == Code::CONSUMER && tail.args.from_if_new.is_some() => {
                 tail.args.from = tail.args.from_if_new.take();
                 continue;
@@ -90,6 +93,7 @@ struct Tail<S> {
     label: String,
     is_sql: bool,
     acknowledger: Option<Acknowledger>,
+    goal: Option<Goal>,
     /// The token up to which a script's target has applied, until it is stored.
     applied: Option<String>,
     /// The coordinator does not know a script's consumer yet.
@@ -228,6 +232,9 @@ impl<S: Sink> Tail<S> {
             if is_end {
                 *unfinished = Unfinished::Held(Vec::new());
             }
+            if let Some(end) = self.goal.as_ref().and_then(Goal::end) {
+                return Ok(Some(end));
+            }
         }
         Ok(None)
     }
@@ -249,6 +256,7 @@ impl<S: Sink> Tail<S> {
             return Ok(false);
         }
         self.sink.write(head, line)?;
+        self.goal.iter_mut().for_each(|goal| goal.passed(head));
         self.written = place.filter(|_| is_end).or(self.written);
         self.has_snapshot |= head.snapshot && head.op == Some("snapshot_end");
         if let Some(token) = head.end() {
@@ -262,6 +270,15 @@ impl<S: Sink> Tail<S> {
         self.args.flushed.store(self.reached.unwrap_or(0), Ordering::Relaxed);
         let acknowledger = self.acknowledger.as_mut().filter(|_| self.whole.is_some());
         acknowledger.map_or(Ok(()), |acknowledger| acknowledger.report(delivered))
+    }
+
+    fn finish(&mut self) -> io::Result<()> {
+        let delivered = self.sink.finish()?;
+        let Some(acknowledger) = &mut self.acknowledger else { return Ok(()) };
+        if self.sink.trails() {
+            until::note_trailing();
+        }
+        acknowledger.settle(delivered)
     }
 
     /// Gives up if a table changes during every attempt to read it.
@@ -305,6 +322,8 @@ impl<S: Sink> Tail<S> {
         }
         if !self.args.clusters.is_empty() {
             add("progress_interval", "10ms");
+        } else if self.goal.is_some() {
+            add("progress_interval", until::PROGRESS_INTERVAL);
         }
         if self.args.xa {
             add("xa", "true");

@@ -86,6 +86,11 @@ impl<'a> Head<'a> {
     }
 }
 
+/// Whether the token is from within a resumable snapshot.
+pub(super) fn is_checkpoint(token: &str) -> bool {
+    token.contains('.')
+}
+
 /// Only `warnings` ends a line with a list of objects that end with a list.
 fn may_warn(line: &[u8]) -> bool {
     line.ends_with(b"]}]}\n")

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 
 use super::delivery::Delivery;
-use super::head::Head;
+use super::head::{Head, is_checkpoint};
 use super::script::Script;
 use super::sink::Sink;
 use super::stdout;
@@ -106,14 +106,19 @@ impl Sink for Printer {
         }
     }
 
+    /// Nothing tells whether a pipe's reader will handle its last lines, so the position trails at the end too.
+    fn finish(&mut self) -> io::Result<Option<String>> {
+        let delivered = self.flush()?;
+        stdout::check_open().map(|()| delivered)
+    }
+
+    fn trails(&self) -> bool {
+        self.script.is_some() || self.delivery.progress().1.is_some()
+    }
+
     fn interrupted(&mut self, why: &str) -> Result<(), Coded> {
         self.snapshot.interrupted(why)
     }
-}
-
-/// Whether the token is from within a resumable snapshot.
-fn is_checkpoint(token: &str) -> bool {
-    token.contains('.')
 }
 
 /// How far a snapshot has got. Without checkpoints it cannot continue, only start again.

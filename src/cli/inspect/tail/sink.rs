@@ -23,6 +23,16 @@ pub(super) trait Sink {
     /// Called before the follower waits. Returns a token if more lines are delivered now, up to it.
     fn flush(&mut self) -> io::Result<Option<String>>;
 
+    /// Waits until everything is delivered, and returns the last token. No line follows.
+    fn finish(&mut self) -> io::Result<Option<String>> {
+        self.flush()
+    }
+
+    /// Whether it has handed on all lines, although `flush` has not returned their position. Their reader may still lose them.
+    fn trails(&self) -> bool {
+        false
+    }
+
     /// The feed has ended. Fails if another one cannot continue it.
     fn interrupted(&mut self, _why: &str) -> Result<(), Coded> {
         Ok(())

@@ -31,10 +31,13 @@ use crate::replica::seed_request::SeedOptions;
 
 const NO_COORDINATOR: (u16, &str) = (503, "The coordinator is unreachable.");
 const COORDINATOR_REFUSED: (u16, &str) = (409, "The coordinator refused the request.");
+const BEHIND: (u16, &str) =
+    (503, "This member has not reached the token, or the archive is unreachable.");
 const LOG_FAILED: (u16, &str) = (500, "The agent's files cannot be read or written.");
 
 pub(super) fn all(api: &mut Routes<Engine>) {
     change_feed(api);
+    consumers(api);
     applier(api);
     recovery(api);
     postgres_source(api);
@@ -57,7 +60,6 @@ fn holds(api: &mut Routes<Engine>) {
 }
 
 fn change_feed(api: &mut Routes<Engine>) {
-    let behind = (503, "This member has not reached the token, or the archive is unreachable.");
     api.get("/v1/changes", feed::changes, "changes", "Stream the change feed")
         .query::<Asked>(&[
             ("consumer", "Resume at this consumer's offset, which belongs to its filters. A new one is created at `from`."),
@@ -92,8 +94,15 @@ fn change_feed(api: &mut Routes<Engine>) {
             (410, "That position is no longer in the log."),
             LOG_FAILED,
             NO_COORDINATOR,
-            behind,
+            BEHIND,
         ]);
+    api.get("/v1/changes/end", feed::end, "changesEnd", "Get the present end of the change feed")
+        .details("Used by `plimsoll tail --until now`.")
+        .json::<feed::FeedEnd>(200, "A feed has caught up at the first `last` or `progress` line with this LSN or a later one.")
+        .errors(&[(503, "The source does not answer, or the log is behind its binlog.")]);
+}
+
+fn consumers(api: &mut Routes<Engine>) {
     api.get("/v1/consumers", feed::list, "consumers", "List the change feed's consumers")
         .json::<Consumers>(200, "All consumers of the cluster.")
         .errors(&[COORDINATOR_REFUSED, NO_COORDINATOR]);
@@ -101,7 +110,7 @@ fn change_feed(api: &mut Routes<Engine>) {
         .name("The consumer's name.")
         .body::<Acknowledged>(true)
         .json::<Consumer>(200, "The offset is durable.")
-        .errors(&[COORDINATOR_REFUSED, LOG_FAILED, NO_COORDINATOR, behind]);
+        .errors(&[COORDINATOR_REFUSED, LOG_FAILED, NO_COORDINATOR, BEHIND]);
     api.delete("/v1/consumers/{name}", feed::remove, "removeConsumer", "Remove a consumer")
         .name("The consumer's name.")
         .status(204, "Removed.")

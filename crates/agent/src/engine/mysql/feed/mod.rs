@@ -4,6 +4,7 @@
 //! readers come through `http/feed.rs`, and one in this process through `own`.
 
 mod catalog;
+pub(crate) mod end;
 pub(crate) mod own;
 pub(crate) mod query;
 pub(crate) mod request;

@@ -1,14 +1,19 @@
 //! The feed for a reader in the agent's own process, which is `plimsoll tail --source`.
 
+use std::time::Duration;
+
 use axum::extract::Query;
 use axum::http::Uri;
 use bytes::Bytes;
 use plimsoll_replication::report::ConsumerAsk;
 use tokio::runtime::Handle;
+use wal::Lsn;
 
 use super::request::{Refused, bad, no_answer};
 use super::start::UNFINISHED;
 use crate::engine::mysql::parts::MysqlParts;
+
+const HEARTBEAT_WITHIN: Duration = Duration::from_secs(5);
 
 /// Its methods block, so call them outside the agent's runtime.
 #[derive(Clone)]
@@ -39,6 +44,19 @@ impl OwnFeeds {
     /// As the route.
     pub fn acknowledge(&self, consumer: String, token: Option<String>) -> Result<(), Refused> {
         self.runtime.block_on(Box::pin(super::acknowledge(&self.parts, consumer, token))).map(drop)
+    }
+
+    /// The record up to which the log has everything that the source has committed now. Waits until there is one.
+    pub fn source_end(&self) -> Lsn {
+        self.runtime.block_on(Box::pin(super::end::wait_for_capture(&self.parts)))
+    }
+
+    /// Tries to append a record, so that a feed sends a line also while heartbeats pause on a full disk.
+    pub fn heartbeat(&self) {
+        let closings = &self.parts.freshness.closings;
+        self.runtime.block_on(async {
+            let _ = tokio::time::timeout(HEARTBEAT_WITHIN, closings.ask()).await;
+        });
     }
 
     /// Frees the log up to `token`. The consumer's snapshot stays unfinished, so its next feed takes a new one.

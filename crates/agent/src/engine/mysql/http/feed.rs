@@ -18,6 +18,7 @@ use plimsoll_replication::report::{Consumer, ConsumerAsk};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::sync::mpsc;
+use wal::Lsn;
 
 use crate::engine::mysql::feed::query::Asked;
 use crate::engine::mysql::feed::request::{Refused, bad, no_answer};
@@ -62,6 +63,18 @@ async fn forward(mut feed: Feed, response: mpsc::Sender<Bytes>, _busy: Arc<Busy>
             }
         }
     }
+}
+
+/// The present end of the feed.
+#[derive(serde::Serialize, JsonSchema)]
+pub(crate) struct FeedEnd {
+    /// The lines up to this LSN have everything that the source had committed before the request.
+    lsn: Lsn,
+}
+
+pub(crate) async fn end(State(parts): State<MysqlParts>) -> Response {
+    let found = feed::end::ask_source(&parts).await;
+    found.map_or_else(Refused::into_response, |lsn| Json(FeedEnd { lsn }).into_response())
 }
 
 /// An offset.

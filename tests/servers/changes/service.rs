@@ -1,0 +1,59 @@
+//! `tail` as a service or a cron job in a cluster.
+
+use std::fs::{self, File};
+use std::process::Stdio;
+
+use serde_json::Value;
+use tokio::process::Command;
+
+use super::feed::witness;
+use crate::support::operator::SOON;
+use crate::support::playground::PLIMSOLL;
+use crate::support::{Context, Flavor, Playground, Result, ensure, on_one_flavor, sql};
+
+on_one_flavor!(mariadb, Mariadb, runs_until_now_get_each_change_once);
+
+const SHOP: [&str; 3] =
+    ["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)", "CREATE TABLE d.u (id INT)"];
+
+async fn start(flavor: Flavor, more: &[&str]) -> Result<Playground> {
+    let arguments = [&["--replicas=0", "--witnesses=1"], more].concat();
+    let play = Playground::start_with(flavor, &arguments).await?;
+    sql::run(&play.source()?, &SHOP).await?;
+    Ok(play)
+}
+
+async fn insert(play: &Playground, id: u64) -> Result<()> {
+    sql::run(&play.source()?, &[&format!("INSERT INTO d.t VALUES ({id})")]).await
+}
+
+/// The ids that one run at the witness prints into a file. An error has its message.
+async fn run(play: &Playground, options: &[&str]) -> Result<Vec<u64>> {
+    let path = play.dir().join("batch");
+    let mut tail = Command::new(PLIMSOLL);
+    tail.args(["tail", "--agent", &witness(play)?, "--until=now", "--tables=d.t"]).args(options);
+    tail.stdout(File::create(&path)?).stderr(Stdio::piped()).kill_on_drop(true);
+    let done = tokio::time::timeout(SOON, tail.spawn()?.wait_with_output()).await;
+    let done = done.with_context(|| format!("{options:?}: it does not end"))??;
+    ensure!(done.status.success(), "{options:?}: {}", String::from_utf8_lossy(&done.stderr));
+    let mut ids = Vec::new();
+    for line in fs::read_to_string(path)?.lines() {
+        ids.extend(serde_json::from_str::<Value>(line)?["after"]["id"].as_u64());
+    }
+    Ok(ids)
+}
+
+async fn runs_until_now_get_each_change_once(flavor: Flavor) -> Result<()> {
+    let play = start(flavor, &[]).await?;
+    for (ids, ends_with_other_table) in [(vec![1, 2], false), (vec![3], true), (vec![], false)] {
+        for id in &ids {
+            insert(&play, *id).await?;
+        }
+        if ends_with_other_table {
+            sql::run(&play.source()?, &["INSERT INTO d.u VALUES (9)"]).await?;
+        }
+        let printed = run(&play, &["--consumer=cron", "--from=earliest"]).await?;
+        ensure!(printed == ids, "{printed:?} instead of {ids:?}");
+    }
+    play.end().await
+}
