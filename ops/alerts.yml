@@ -176,6 +176,16 @@ groups:
         annotations:
           summary: "The binlog reader with server_id {{ $labels.server_id }} is {{ $value | humanizeDuration }} behind"
 
+      - alert: PlimsollConsumerLag
+        # The consumer of a healthy binlog reader is up to two minutes behind. Raise the limit for a consumer that cron runs.
+        # The aggregation keeps the timer running when another coordinator leads.
+        expr: max by (job, consumer) (plimsoll_consumer_lag_seconds) > 300
+        for: 2m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The change feed's consumer {{ $labels.consumer }} is {{ $value | humanizeDuration }} behind"
+          action: "Check that it runs and that its reader or destination works. If it is not needed, see plimsoll explain PLM723"
+
       - alert: PlimsollBinlogPortClosed
         expr: plimsoll_alarm{topic="binlog_server"} == 1
         for: 1m

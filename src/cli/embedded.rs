@@ -3,6 +3,9 @@
 //! It ends with the process. That is safe at any moment: an external source has nothing to undo, and the rest recovers as
 //! after a crash.
 
+mod lag;
+mod metrics;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -14,9 +17,12 @@ use plimsoll_agent::OwnFeeds;
 use plimsoll_coordinator::{MemberStatus, Status};
 use plimsoll_mysql::capture_filter::UNCHECKED_FILE;
 use plimsoll_node::config::Config;
+use plimsoll_node::cut::Cut;
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
-use wal::Lsn;
+use wal::{Lsn, Timestamp};
 
+use crate::cli::progress::{Origin, Progress};
 use crate::client::api::{Api, CoordinatorAddress};
 use crate::explain::{Code, Coded};
 use crate::renewal::Renewals;
@@ -49,6 +55,17 @@ pub(super) struct Options {
     /// URL, in ~/.local/state/plimsoll.
     #[arg(long, value_name = "DIR", requires = "source")]
     pub state_dir: Option<PathBuf>,
+    /// Serve the lag and lasting errors at /metrics, for Prometheus, and a health check at /healthz. They
+    /// need no token.
+    #[arg(long, value_name = "HOST:PORT", requires = "source", value_parser = address)]
+    pub metrics: Option<String>,
+    #[arg(skip)]
+    pub progress: Progress,
+}
+
+fn address(text: &str) -> Result<String, String> {
+    let expected = || "expected HOST:PORT, such as 127.0.0.1:9187".to_owned();
+    plimsoll_node::address::split(text).map(|_| text.to_owned()).ok_or_else(expected)
 }
 
 /// When a run ends by itself.
@@ -76,6 +93,8 @@ pub(super) struct Embedded {
     is_capturing: bool,
     /// Once it is set, the command ends when the target has applied this record.
     goal: Arc<OnceLock<Lsn>>,
+    delivered: Progress,
+    runtime: Handle,
 }
 
 impl Embedded {
@@ -117,7 +136,29 @@ impl Embedded {
             progress,
             is_capturing: false,
             goal: Arc::default(),
+            delivered: Progress::default(),
+            runtime: runtime.handle().clone(),
         })
+    }
+
+    /// Serves `--metrics`, if it is among the options.
+    pub fn with_metrics(self, options: &Options) -> anyhow::Result<Embedded> {
+        let delivered = options.progress.clone();
+        if let Some(address) = &options.metrics {
+            metrics::serve(&self.runtime, address, Arc::clone(&self.feeds), delivered.clone())?;
+        }
+        Ok(Embedded { delivered, ..self })
+    }
+
+    /// Notes the alarms that are shown, and the position of `mirror`'s target. A copy is no error.
+    fn publish(&self, status: &Status) {
+        let shown = self.alarms.iter().filter(|(_, unshown)| unshown.is_none());
+        let codes = shown.map(|(alarm, _)| alarm.code);
+        self.delivered.set_errors(Origin::Alarms, codes.filter(|it| *it != Code::POSTGRES_COPYING));
+        if let Some(target) = status.members.iter().find(|member| member.name == TARGET) {
+            let applied = target.applied_timestamp.and_then(Timestamp::from_bits);
+            self.delivered.set_position(applied.map(|at| Cut(at).to_string()), false);
+        }
     }
 
     /// Makes `mirror` end once its target has everything that the source has committed now.
@@ -153,6 +194,7 @@ impl Embedded {
             self.is_capturing |= status.complete;
             on_status(&mut self, &status)?;
             self.show_alarms(&status);
+            self.publish(&status);
             self.show_unchecked();
             if self.has_caught_up(&status) {
                 note("caught up");

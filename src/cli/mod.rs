@@ -13,6 +13,7 @@ mod inspect;
 mod manual;
 mod membership;
 mod migration;
+mod progress;
 mod recovery;
 mod secrets;
 pub(crate) mod setup;

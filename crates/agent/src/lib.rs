@@ -59,6 +59,7 @@ pub use engine::mysql::capture::gap::CAUSES as RESYNC_CAUSES;
 pub use engine::mysql::eligibility::findings::Verified;
 pub use engine::mysql::eligibility::inventory::Inventory;
 pub use engine::mysql::event_scheduler::scheduler_ran;
+pub use engine::mysql::feed::commit_times::CommitTime;
 pub use engine::mysql::feed::own::OwnFeeds;
 pub use engine::mysql::feed::request::Refused as FeedRefused;
 pub use engine::mysql::http::rewind::Rewind;

@@ -117,8 +117,19 @@ pub const MEMBER_LAG: &str = "plimsoll_member_lag_seconds";
 pub const READER_LAG: &str = "plimsoll_binlog_reader_lag_seconds";
 /// Readers of a `member`'s binlog port.
 pub const READERS: &str = "plimsoll_binlog_readers";
+/// How far the changes that a `consumer` of the change feed has been given are behind the commit point.
+pub const CONSUMER_LAG: &str = "plimsoll_consumer_lag_seconds";
 /// Age of the member's newest report.
 pub const MEMBER_REPORT_AGE: &str = "plimsoll_member_report_age_seconds";
+
+// Of `tail --source` and `mirror`.
+
+/// Age of the oldest commit that is not known to be delivered.
+pub const DELIVERY_LAG: &str = "plimsoll_delivery_lag_seconds";
+/// How many lasting errors there are.
+pub const DELIVERY_ERRORS: &str = "plimsoll_delivery_errors";
+/// 1 while an error lasts, by `code`.
+pub const DELIVERY_ERROR: &str = "plimsoll_delivery_error";
 
 // Of a router.
 

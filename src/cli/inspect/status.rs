@@ -470,6 +470,7 @@ mod tests {
                 since: "2026-11-21T12:00:00.000000Z".to_owned(),
                 lag_records: Some(100),
                 lag_seconds: 2.0,
+                delivery_lag_seconds: 2.0,
             }],
             timestamps: TimestampStatus {
                 configuration: Some(1),

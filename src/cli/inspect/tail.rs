@@ -20,6 +20,7 @@ mod script;
 mod sink;
 mod source;
 mod stdout;
+mod trailing;
 mod undelivered;
 mod until;
 
@@ -251,6 +252,7 @@ fn follow(mut args: Args) -> anyhow::Result<ExitCode> {
     }
     let (agents, printer) =
         (Agent::remote(client, &args.agent), Printer::new(script, args.snapshot, None)?);
+    trailing::report(agents.clone(), &args, args.embedded.progress.clone())?;
     follower::run(agents, args, printer, String::new()).map(|()| ExitCode::SUCCESS)
 }
 

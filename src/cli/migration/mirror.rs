@@ -91,8 +91,11 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         "{}\n{database}\n{}:{}\n{}\n{prefix}",
         source.address, to.login.host, to.login.port, to.database
     );
-    let path =
-        args.embedded.state_dir.map_or_else(|| StateDir::default_path("mirror", &job), Ok)?;
+    let path = args
+        .embedded
+        .state_dir
+        .take()
+        .map_or_else(|| StateDir::default_path("mirror", &job), Ok)?;
     let mut state = StateDir::open(&path)?;
     state.has_narrowed_filter = is_narrowed;
     if state.is_new() && target.owner.is_some() {
@@ -118,6 +121,7 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let mut mirror = Mirror { may_resync: args.resync, has_resynced: false, phase: String::new() };
     let past_gap = "pass --resync, which copies the tables again in place".to_owned();
     Embedded::start(state, config, past_gap)?
+        .with_metrics(&args.embedded)?
         .until(args.until)?
         .watch(|cluster, status| mirror.on_status(cluster, status))?;
     Ok(ExitCode::SUCCESS)

@@ -9,9 +9,9 @@ use tokio::process::Command;
 use super::feed::witness;
 use crate::support::operator::SOON;
 use crate::support::playground::PLIMSOLL;
-use crate::support::{Context, Flavor, Playground, Result, ensure, on_one_flavor, sql};
+use crate::support::{Context, Flavor, Playground, Result, ensure, http, on_one_flavor, sql, wait};
 
-on_one_flavor!(mariadb, Mariadb, runs_until_now_get_each_change_once);
+on_one_flavor!(mariadb, Mariadb, runs_until_now_get_each_change_once only_a_stalled_consumer_lags);
 
 const SHOP: [&str; 3] =
     ["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)", "CREATE TABLE d.u (id INT)"];
@@ -55,5 +55,49 @@ async fn runs_until_now_get_each_change_once(flavor: Flavor) -> Result<()> {
         let printed = run(&play, &["--consumer=cron", "--from=earliest"]).await?;
         ensure!(printed == ids, "{printed:?} instead of {ids:?}");
     }
+    play.end().await
+}
+
+async fn only_a_stalled_consumer_lags(flavor: Flavor) -> Result<()> {
+    let play = start(flavor, &[]).await?;
+    let (agent, coordinator) = (witness(&play)?, play.coordinator()?);
+    run(&play, &["--consumer=stopped", "--from=earliest"]).await?;
+    let mut running = Vec::new();
+    // Their few lines fit into their pipes, so their stored positions stay before those.
+    for (name, options) in [
+        ("pipe", &["--agent", &agent][..]),
+        ("merged", &["--clusters", &coordinator]),
+        ("script", &["--agent", &agent, "--format=sql", "--place=feed.place"]),
+    ] {
+        let mut tail = Command::new(PLIMSOLL);
+        tail.args(["tail", "--from=earliest", "--consumer", name]).args(options);
+        running.push(tail.stdout(Stdio::piped()).kill_on_drop(true).spawn()?);
+    }
+    insert(&play, 1).await?;
+    wait::until("only one consumer lags", SOON, async || {
+        let (_, text) = http::get(&coordinator, "/metrics").await?;
+        let lag = |name: &str| {
+            let start = format!("plimsoll_consumer_lag_seconds{{consumer=\"{name}\"}} ");
+            let value =
+                text.lines().find_map(|line| line.strip_prefix(&start)?.parse::<f64>().ok());
+            value.with_context(|| format!("{name}: {text}"))
+        };
+        // By their stored positions, the others would be at least as far behind.
+        for name in ["pipe", "merged", "script"] {
+            ensure!(lag(name)? + 3.0 < lag("stopped")?, "{name}: {text}");
+        }
+        Ok(())
+    })
+    .await?;
+    let status = http::json(&coordinator, "/v1/status").await?;
+    let consumers = status["consumers"].as_array().context("no consumers")?;
+    let stored = |name: &str| {
+        consumers
+            .iter()
+            .find(|it| it["name"] == name)
+            .and_then(|it| it["acknowledged_lsn"].as_u64())
+    };
+    ensure!(stored("pipe") <= stored("stopped"), "the position of a pipe has moved: {status}");
+    drop(running);
     play.end().await
 }

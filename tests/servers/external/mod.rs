@@ -9,6 +9,7 @@ mod failovers;
 mod generated;
 mod job;
 mod least;
+mod metrics;
 mod mirror;
 mod output;
 mod pooler;

@@ -58,6 +58,8 @@ async fn alerts(flavor: Flavor) -> Result<()> {
     ledger.grows(20, Duration::from_secs(30)).await?;
     ledger.stop().await?;
     let _reader = Dump::open(&play.source()?.binlog_port(), "", 77).await?;
+    let retention = serde_json::json!({ "server_id": 77, "keep": true });
+    http::post(&play.source()?.agent.http, "/v1/binlog/retention", retention).await?;
     let servers = play.ready()?.servers;
     let mut ports: Vec<String> = servers.into_iter().map(|server| server.agent.http).collect();
     ports.extend([play.coordinator()?, play.router()?.monitoring]);
@@ -130,10 +132,11 @@ fn metrics_of_grafana() -> Result<BTreeSet<String>> {
 }
 
 /// Words of PromQL and Grafana, labels, and Prometheus' own metric of a scrape.
-const OTHERS: [&str; 20] = [
+const OTHERS: [&str; 21] = [
     "and",
     "by",
     "changes",
+    "consumer",
     "count",
     "group_left",
     "histogram_quantile",

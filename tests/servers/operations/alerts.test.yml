@@ -103,3 +103,14 @@ tests:
           - { labels: '{alertname="PlimsollReplicaNotReceiving",member="db2"}', value: 1 }
           - { labels: '{alertname="PlimsollBinlogReaderLag",server_id="7"}', value: 1 }
           - { labels: '{alertname="PlimsollBinlogPortClosed"}', value: 1 }
+
+  - name: only the stalled consumer is reported, despite a change of leader
+    interval: 10s
+    input_series:
+      - { series: 'plimsoll_consumer_lag_seconds{instance="db2",consumer="search"}', values: 310+10x8 stale }
+      - { series: 'plimsoll_consumer_lag_seconds{instance="db3",consumer="search"}', values: _x9 400+10x21 }
+      - { series: 'plimsoll_consumer_lag_seconds{instance="db3",consumer="binlog-7"}', values: 120x30 }
+    promql_expr_test:
+      - expr: 'count by (alertname, consumer) (ALERTS{alertstate="firing"})'
+        eval_time: 150s
+        exp_samples: [{ labels: '{alertname="PlimsollConsumerLag",consumer="search"}', value: 1 }]

@@ -179,6 +179,7 @@ async fn ask_agents(client: &mut Client, play: &Playground, token: &str) -> Resu
         (at_replica, "get /v1/changes?consumer=reader", &none, 404),
         (at_replica, "get /v1/changes?consumer=reader&from=earliest", &none, 200),
         (at_replica, "post /v1/consumers/{name}", &json!({ "token": token }), 200),
+        (at_replica, "post /v1/consumers/{name}/delivered", &json!({ "token": token }), 200),
         (at_replica, "get /v1/changes/end", &none, 200),
         (at_replica, "get /v1/consumers", &none, 200),
         (at_replica, "post /v1/binlog/retention", &json!({ "server_id": 7, "keep": true }), 200),

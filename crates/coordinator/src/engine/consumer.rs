@@ -21,7 +21,12 @@ impl Engine {
                 let all = self.state.consumers.clone();
                 return vec![Command::Answer(asker, Reply::Consumers(all))];
             }
-            ConsumerAsk::Find { name } => (name, false),
+            ConsumerAsk::Find { name, delivered } => {
+                let known = self.known(&name).zip(delivered);
+                let changed =
+                    known.is_some_and(|(known, at)| known.delivered.replace(at) != Some(at));
+                (name, changed)
+            }
             ConsumerAsk::Open { name, behind, subscription } => {
                 match self.open(&name, behind, subscription, now) {
                     Ok(changed) => (name, changed),
@@ -71,7 +76,7 @@ impl Engine {
         if let Some(known) = self.known(name) {
             let before = known.clone();
             if subscription.is_some() && behind < known.acknowledged {
-                (known.acknowledged, known.token) = (behind, None);
+                (known.acknowledged, known.token, known.delivered) = (behind, None, None);
             }
             (known.subscription, known.since) = (subscription.or(known.subscription.take()), now);
             return Ok(*known != before);
@@ -89,6 +94,7 @@ impl Engine {
             name,
             acknowledged,
             token: None,
+            delivered: None,
             since: now,
             subscription,
         });

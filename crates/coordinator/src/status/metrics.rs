@@ -31,6 +31,10 @@ pub(crate) fn of_leader(status: &Status) -> String {
         for member in &status.members {
             member.binlog.iter().for_each(|binlog| set_readers(&member.name, binlog));
         }
+        for consumer in &status.consumers {
+            let lag = gauge!(names::CONSUMER_LAG, "consumer" => consumer.name.clone());
+            lag.set(consumer.delivery_lag_seconds);
+        }
     })
 }
 
@@ -84,6 +88,9 @@ fn describe() {
     describe_gauge!(names::READERS, Unit::Count, "Readers of the member's binlog port");
     let unsent = "Age of the oldest committed record that the binlog reader has not been sent";
     describe_gauge!(names::READER_LAG, Unit::Seconds, unsent);
+    let undelivered =
+        "How far the changes that the consumer has delivered are behind the commit point";
+    describe_gauge!(names::CONSUMER_LAG, Unit::Seconds, undelivered);
     let expiry = "Time until the certificate expires";
     describe_gauge!(names::CERTIFICATE_EXPIRY, Unit::Seconds, expiry);
     describe_gauge!(names::MEMBER_REPORT_AGE, Unit::Seconds, "Age of the member's newest report");

@@ -2,17 +2,17 @@
 
 use plimsoll_node::cluster::LogFormat;
 use plimsoll_node::config::duration_text;
+use plimsoll_node::cut::Cut;
 use plimsoll_node::explain::Code;
+use plimsoll_node::token::Token;
 use plimsoll_node::wall_clock::Time;
 use plimsoll_replication::quorum::rule;
 use plimsoll_replication::report::Consumer;
-use tokio::time::Instant;
 
 use crate::engine::Step;
 use crate::failover::choose;
 use crate::failover::policy::Policy;
 use crate::observed::cluster::Observed;
-use crate::observed::reports::Reports;
 
 mod findings;
 pub(crate) mod health;
@@ -37,7 +37,7 @@ pub fn status(name: &str, observed: Observed<'_>, policy: &Policy) -> Status {
     let commit = reports.commit();
     let members = members(observed);
     let consumers: Vec<ConsumerStatus> =
-        state.consumers.iter().map(|known| consumer(known, reports, now)).collect();
+        state.consumers.iter().map(|known| consumer(known, observed)).collect();
     let mut found = findings::find(observed, &members);
     let is_silent =
         |known: &Consumer| observed.wall - known.since > findings::CONSUMER_SILENT_MICROS;
@@ -122,7 +122,19 @@ fn routers(observed: Observed<'_>, connected: bool) -> Vec<RouterStatus> {
     }))
 }
 
-fn consumer(known: &Consumer, reports: &Reports, now: Instant) -> ConsumerStatus {
+/// Timestamps follow the clock, so unlike the history of commits this outlasts a coordinator. `None` without one.
+fn delivery_lag(known: &Consumer, observed: Observed<'_>) -> Option<f64> {
+    let micros = |timestamp| Some(Cut(timestamp).time()?.micros());
+    let position = known.token.as_deref().and_then(|token| token.split('.').next());
+    let token = position.and_then(|text| Token::parse(text, observed.snapshot.state.cluster).ok());
+    let delivered = micros(token.map(|token| token.timestamp).max(known.delivered)?)?;
+    let commit = observed.reports.commit().and_then(|mark| micros(mark.timestamp?));
+    Some((commit.unwrap_or(observed.wall) - delivered).max(0) as f64 / 1e6)
+}
+
+fn consumer(known: &Consumer, observed: Observed<'_>) -> ConsumerStatus {
+    let Observed { reports, now, .. } = observed;
+    let lag_seconds = reports.lag(known.acknowledged, now).as_secs_f64();
     let acknowledged = known.acknowledged.map_or(0, wal::Lsn::get);
     let lag = reports.commit().map(|mark| mark.lsn.get().saturating_sub(acknowledged));
     ConsumerStatus {
@@ -131,7 +143,8 @@ fn consumer(known: &Consumer, reports: &Reports, now: Instant) -> ConsumerStatus
         token: known.token.clone(),
         since: Time::from_micros(known.since).to_string(),
         lag_records: lag,
-        lag_seconds: reports.lag(known.acknowledged, now).as_secs_f64(),
+        lag_seconds,
+        delivery_lag_seconds: delivery_lag(known, observed).unwrap_or(lag_seconds),
     }
 }
 

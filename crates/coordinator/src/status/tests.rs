@@ -10,6 +10,7 @@ use plimsoll_replication::report::{
     Commits, ConsumerAsk, LogIdentity, Mark, MemberRole, Protection, Registration, Report,
     ServerAddress,
 };
+use tokio::time::Instant;
 use wal::{ClusterId, Epoch, Incarnation, LogPoint, Lsn, Timestamp};
 
 use super::*;
@@ -17,7 +18,7 @@ use crate::database_engine::DatabaseEngine;
 use crate::engine::{Asker, Engine, Event, Member, Settings, Wanted};
 use crate::failover::choose;
 use crate::failover::policy::Policy;
-use crate::observed::reports::ConnectionId;
+use crate::observed::reports::{ConnectionId, Reports};
 use crate::observed::snapshot::Snapshot;
 use crate::status::routing::{Nearest, Route, routes};
 
@@ -192,6 +193,26 @@ fn a_consumer_that_is_late_is_named() {
     assert!(late(&rig));
     rig.engine.handle(open(0));
     assert!(!late(&rig), "its offset trails a pipe, but it is running");
+}
+
+#[test]
+fn a_consumer_s_lag_counts_from_its_timestamp_and_not_from_the_coordinator_s_start() {
+    let mut rig = Rig::well();
+    let at = |seconds: u64| Timestamp::new(1_800_000_000_000_000 + seconds * 1_000_000, 0);
+    let mut report = Report::starting(MemberRole::Source);
+    report.commit = Lsn::new(200).map(|lsn| Mark { lsn, timestamp: at(9000) });
+    rig.reports.report(&name("s1"), ConnectionId(1), report, rig.now);
+    let (name, lsn) = (ConsumerName::new("search").unwrap(), Lsn::new(40).unwrap());
+    let (epoch, timestamp) = (Epoch::FIRST, at(0).unwrap());
+    let token = Token { cluster: CLUSTER, epoch, timestamp }.to_string();
+    let mut lag_after = |ask| {
+        rig.engine.handle(Event::AsksConsumer { asker: Asker(0), ask, now: 0 });
+        rig.status().consumers[0].delivery_lag_seconds.round() as u64
+    };
+    lag_after(ConsumerAsk::Open { name: name.clone(), behind: None, subscription: None });
+    assert_eq!(lag_after(ConsumerAsk::Acknowledge { name: name.clone(), lsn, token }), 9000);
+    assert_eq!(lag_after(ConsumerAsk::Find { name: name.clone(), delivered: at(8998) }), 2);
+    assert_eq!(lag_after(ConsumerAsk::Find { name, delivered: None }), 2);
 }
 
 #[test]

@@ -141,6 +141,9 @@ pub struct ConsumerStatus {
     pub lag_records: Option<u64>,
     /// Age of the oldest committed record that it has not acknowledged.
     pub lag_seconds: f64,
+    /// How far the changes that it has delivered are behind the commit point. Its offset may trail those.
+    #[serde(default)]
+    pub delivery_lag_seconds: f64,
 }
 
 /// A snapshot of one member's state, with the LSNs and timestamps that it last reported.

@@ -3,7 +3,7 @@
 use plimsoll_node::cluster::ConsumerName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use wal::Lsn;
+use wal::{Lsn, Timestamp};
 
 /// A consumer of the change feed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -14,6 +14,9 @@ pub struct Consumer {
     pub acknowledged: Option<Lsn>,
     /// The token that it last acknowledged.
     pub token: Option<String>,
+    /// If its offset trails on purpose: the timestamp up to which it has delivered the changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delivered: Option<Timestamp>,
     /// When it last acknowledged or was created, in Unix microseconds.
     pub since: i64,
     /// What its offset belongs to. A consumer from release 0.3.0 or earlier gets it when its feed is next opened.
@@ -61,6 +64,9 @@ pub enum ConsumerAsk {
     Find {
         /// Whom.
         name: ConsumerName,
+        /// Replaces [`Consumer::delivered`]. An older coordinator ignores a field, but disconnects at an unknown request.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        delivered: Option<Timestamp>,
     },
     /// Creates it if necessary, and notes that it is running.
     Open {

@@ -117,6 +117,15 @@ impl Agent {
         Head::read(body).and_then(|it| it.lsn).ok_or_else(|| End::of_response(answer.status, body))
     }
 
+    /// Returns whether a cluster has noted that the consumer's output has got so far.
+    pub fn report_delivered(&self, consumer: &ConsumerName, token: &str) -> bool {
+        let Agent::Remote(client, address) = self else { return false };
+        let (path, body) =
+            (format!("/v1/consumers/{consumer}/delivered"), json!({ "token": token }));
+        let answer = client.post_within(address, &path, Some(&body), ACK_WITHIN);
+        answer.is_ok_and(|answer| answer.status == 200)
+    }
+
     /// Stores the consumer's offset. Without a token, it only reports that the consumer runs.
     pub fn acknowledge(&self, consumer: &ConsumerName, token: Option<&str>) -> Result<(), End> {
         let (client, address) = match self {

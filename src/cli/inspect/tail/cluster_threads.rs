@@ -10,7 +10,7 @@ use anyhow::Context;
 use super::acknowledger::Acknowledger;
 use super::agents::Agent;
 use super::inlet::{Batch, Inlet, Shared};
-use super::{Args, WITHIN, follower};
+use super::{Args, WITHIN, follower, trailing};
 use crate::client::agents::http_address;
 use crate::client::clusters::{Cluster, Heartbeats};
 
@@ -33,6 +33,7 @@ pub(super) fn start(
     let addresses: Vec<String> =
         cluster.members().into_iter().rev().filter_map(http_address).collect();
     let agents = Agent::remote(cluster.discovery.client(WITHIN)?, &addresses);
+    trailing::report(agents.clone(), args, shared.printed.clone())?;
     let consumer = args.consumer.clone().filter(|_| !args.no_ack);
     let acknowledger =
         consumer.map(|name| Acknowledger::start(agents.clone(), name, format!("{label}: ")));

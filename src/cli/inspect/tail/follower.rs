@@ -12,10 +12,11 @@ use plimsoll_node::cut::Cut;
 
 use super::acknowledger::Acknowledger;
 use super::agents::{Agent, End};
-use super::head::{Head, Warning};
+use super::head::{Head, Warning, is_checkpoint};
 use super::sink::Sink;
 use super::until::{self, Goal};
 use super::{Args, Format};
+use crate::cli::progress::Origin;
 use crate::explain::{Code, Coded};
 use crate::terminal::output::note;
 
@@ -268,8 +269,18 @@ impl<S: Sink> Tail<S> {
     fn flush(&mut self) -> io::Result<()> {
         let delivered = self.sink.flush()?;
         self.args.flushed.store(self.reached.unwrap_or(0), Ordering::Relaxed);
+        self.publish(delivered.as_ref());
         let acknowledger = self.acknowledger.as_mut().filter(|_| self.whole.is_some());
         acknowledger.map_or(Ok(()), |acknowledger| acknowledger.report(delivered))
+    }
+
+    /// For the lag and the health check. Within a snapshot, the reader has no position yet.
+    fn publish(&self, delivered: Option<&String>) {
+        let (progress, trails) = (&self.args.embedded.progress, self.sink.trails());
+        if let Some(token) = if trails { self.whole.as_ref() } else { delivered } {
+            progress.set_position(Some(token).filter(|it| !is_checkpoint(it)).cloned(), trails);
+        }
+        progress.set_errors(Origin::Feed, self.complained.then_some(Code::FEED_FULL));
     }
 
     fn finish(&mut self) -> io::Result<()> {
@@ -324,6 +335,9 @@ impl<S: Sink> Tail<S> {
             add("progress_interval", "10ms");
         } else if self.goal.is_some() {
             add("progress_interval", until::PROGRESS_INTERVAL);
+        } else if self.args.embedded.metrics.is_some() {
+            // Until a line follows it, a transaction of other tables counts as lag.
+            add("progress_interval", "1s");
         }
         if self.args.xa {
             add("xa", "true");

@@ -12,6 +12,7 @@ use wal::Timestamp;
 use super::head::Head;
 use super::merge::{Content, Item};
 use super::sink::Sink;
+use crate::cli::progress::Progress;
 
 /// Some lines, or why there are no more.
 pub(super) type Batch = anyhow::Result<Vec<Item>>;
@@ -23,6 +24,8 @@ pub(super) struct Shared {
     pub received: AtomicU64,
     /// The timestamp of the latest change in any cluster.
     pub wanted: Arc<AtomicU64>,
+    /// How far the merge has printed its lines.
+    pub printed: Progress,
 }
 
 impl Shared {

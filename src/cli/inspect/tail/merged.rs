@@ -185,7 +185,9 @@ impl Printer {
         self.delivery.wrote(line.len());
         self.delivery.reached(self.merge.tokens.clone());
         let mut tokens = self.delivery.delivered().pop().unwrap_or_default().into_iter();
-        for feed in &mut self.feeds {
+        let trails = self.delivery.trailing_bytes() > 0;
+        for (feed, printed) in self.feeds.iter_mut().zip(&self.merge.tokens) {
+            feed.shared.printed.set_position(printed.clone(), trails);
             let token = tokens.next().flatten();
             feed.acknowledger.as_mut().map_or(Ok(()), |acknowledger| acknowledger.report(token))?;
         }

@@ -115,12 +115,12 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
     // The agent holds a snapshot back by itself.
     let needs_definitions = starts_now || state.is_new() && !args.snapshot;
     let config = state.configure(&source, None)?;
-    let flushed = args.flushed.clone();
+    let (flushed, options) = (args.flushed.clone(), args.embedded.clone());
     let past_gap = format!("delete {}, and pass --snapshot", state.path.display());
     let (log, waits_until) = (state.log_dir(), Instant::now() + DEFINITIONS_WAIT);
     let (mut full_disk, printer) = FullDisk::new(&state.path, &mut args, script)?;
     let (mut feed, mut open_at) = (Some((printer, args)), Instant::now());
-    Embedded::start(state, config, past_gap)?.watch(|cluster, status| {
+    Embedded::start(state, config, past_gap)?.with_metrics(&options)?.watch(|cluster, status| {
         check_output(&mut open_at)?;
         let Some(member) = status.members.first().filter(|member| member.live) else {
             return Ok(());

@@ -111,6 +111,17 @@ fn consumers(api: &mut Routes<Engine>) {
         .body::<Acknowledged>(true)
         .json::<Consumer>(200, "The offset is durable.")
         .errors(&[COORDINATOR_REFUSED, LOG_FAILED, NO_COORDINATOR, BEHIND]);
+    api.post(
+        "/v1/consumers/{name}/delivered",
+        feed::delivered,
+        "reportDelivered",
+        "Report how far a consumer is, without moving its offset",
+    )
+    .details("For a consumer whose offset trails on purpose. Its lag metric counts from here. The log is kept from its offset.")
+    .name("The consumer's name.")
+    .body::<feed::Delivered>(true)
+    .json::<Consumer>(200, "It is noted.")
+    .errors(&[COORDINATOR_REFUSED, LOG_FAILED, NO_COORDINATOR, BEHIND]);
     api.delete("/v1/consumers/{name}", feed::remove, "removeConsumer", "Remove a consumer")
         .name("The consumer's name.")
         .status(204, "Removed.")

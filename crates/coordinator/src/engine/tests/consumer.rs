@@ -32,7 +32,7 @@ impl Rig {
 #[test]
 fn an_offset_is_durable_before_it_is_answered_and_only_moves_forward() {
     let mut rig = Rig::new(3, 2);
-    assert_eq!(rig.consumer(ConsumerAsk::Find { name: named("a") }, 1), ["[]"]);
+    assert_eq!(rig.consumer(ConsumerAsk::Find { name: named("a"), delivered: None }, 1), ["[]"]);
     assert_eq!(rig.open("a", Some(7)), ["save", r#"[("a", Some(7))]"#, "publish"]);
     assert_eq!(rig.open("a", Some(3)), [r#"[("a", Some(7))]"#], "it is there already");
     let moved = ["save", r#"[("a", Some(9))]"#, "publish"];

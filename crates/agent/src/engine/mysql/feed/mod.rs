@@ -4,6 +4,7 @@
 //! readers come through `http/feed.rs`, and one in this process through `own`.
 
 mod catalog;
+pub(crate) mod commit_times;
 pub(crate) mod end;
 pub(crate) mod own;
 pub(crate) mod query;
@@ -85,7 +86,8 @@ pub(crate) async fn begin(
 }
 
 async fn find(parts: &MysqlParts, name: ConsumerName) -> Result<Option<Consumer>, Refused> {
-    Ok(parts.link.consumer(ConsumerAsk::Find { name }).await.map_err(no_answer)?.pop())
+    let ask = ConsumerAsk::Find { name, delivered: None };
+    Ok(parts.link.consumer(ask).await.map_err(no_answer)?.pop())
 }
 
 /// The record that `from` names, and its unfinished snapshot.
@@ -248,6 +250,21 @@ pub(crate) async fn acknowledge(
     };
     let now = parts.link.consumer(ask).await.map_err(no_answer)?;
     now.into_iter().next().ok_or_else(broken_off)
+}
+
+/// Notes how far a consumer has delivered the changes, for its lag alone.
+pub(crate) async fn note_delivered(
+    parts: &MysqlParts,
+    consumer: String,
+    token: &str,
+) -> Result<Consumer, Refused> {
+    let name = name(consumer)?;
+    let (position, _) = Cursor::split(token).map_err(bad)?;
+    let delivered = Some(covered(parts, position).await?.0.timestamp);
+    let text = format!("there is no consumer {name}; open its feed first");
+    let found = parts.link.consumer(ConsumerAsk::Find { name, delivered }).await;
+    let found = found.map_err(no_answer)?.pop();
+    found.ok_or_else(|| Refused::new(StatusCode::CONFLICT, Code::CONSUMER, text))
 }
 
 pub(crate) fn name(text: String) -> Result<ConsumerName, Refused> {

@@ -9,6 +9,7 @@ use plimsoll_replication::report::ConsumerAsk;
 use tokio::runtime::Handle;
 use wal::Lsn;
 
+use super::commit_times::{self, CommitTime};
 use super::request::{Refused, bad, no_answer};
 use super::start::UNFINISHED;
 use crate::engine::mysql::parts::MysqlParts;
@@ -49,6 +50,19 @@ impl OwnFeeds {
     /// The record up to which the log has everything that the source has committed now. Waits until there is one.
     pub fn source_end(&self) -> Lsn {
         self.runtime.block_on(Box::pin(super::end::wait_for_capture(&self.parts)))
+    }
+
+    /// For the lag of a reader at this token or timestamp, or else at its stored position. `None` if the log cannot be read.
+    pub fn commit_time(&self, position: Option<&str>) -> Option<CommitTime> {
+        let (position, last) = self.runtime.block_on(Box::pin(async {
+            // If retention has deleted it meanwhile, the stored position is a later one.
+            let position = super::position_of(&self.parts, None, position).await.ok();
+            let context = self.parts.log.current_state().await.ok()?.context;
+            let last = context.and_then(|context| Some(context.last_transaction?.0));
+            Some((position.and_then(|(lsn, _)| lsn), last))
+        }))?;
+        // Retention may delete a segment while it is read.
+        (0..2).find_map(|_| commit_times::around(&self.parts, position, last).ok())
     }
 
     /// Tries to append a record, so that a feed sends a line also while heartbeats pause on a full disk.

@@ -103,6 +103,7 @@ mod tests {
             name: ConsumerName::new("job").unwrap(),
             acknowledged: wal::Lsn::new(7),
             token: Some(token.to_owned()),
+            delivered: None,
             since: 0,
             subscription: start.map(|start| Subscription { filters: "a".to_owned(), start }),
         }

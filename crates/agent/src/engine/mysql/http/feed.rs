@@ -99,6 +99,26 @@ pub(crate) async fn acknowledge(
     done.await.map_or_else(Refused::into_response, |consumer| Json(consumer).into_response())
 }
 
+/// A position beyond the offset.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Delivered {
+    /// The token of the last change or progress line that the consumer has handed on.
+    token: String,
+}
+
+pub(crate) async fn delivered(
+    State(parts): State<MysqlParts>,
+    Path(consumer): Path<String>,
+    body: Result<Json<Delivered>, JsonRejection>,
+) -> Response {
+    let done = async {
+        let Json(Delivered { token }) = body.map_err(|error| bad(error.body_text()))?;
+        feed::note_delivered(&parts, consumer, &token).await
+    };
+    done.await.map_or_else(Refused::into_response, |consumer| Json(consumer).into_response())
+}
+
 /// The change feed's consumers.
 #[derive(serde::Serialize, JsonSchema)]
 pub(crate) struct Consumers {
