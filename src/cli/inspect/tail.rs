@@ -10,6 +10,7 @@ mod agents;
 mod cluster_threads;
 mod delivery;
 mod follower;
+mod from;
 mod full_disk;
 mod head;
 mod inlet;
@@ -88,8 +89,8 @@ pub struct Args {
     #[arg(long, value_name = "NAME", value_parser = consumer)]
     consumer: Option<ConsumerName>,
     /// Start after a token or timestamp:TIME, also if there is a stored position. With `earliest` or
-    /// `latest`, a new consumer starts at the oldest record or the next change, and the same command
-    /// then resumes.
+    /// `latest`, a new consumer starts at the oldest record or the next change, and with a GTID set or
+    /// FILE:POS after that position of the source. The same command then resumes.
     #[arg(long, value_name = "TOKEN|earliest|latest", required_unless_present_any = ["consumer", "snapshot", "source"])]
     from: Option<String>,
     /// The `--from` for a consumer that does not exist yet.

@@ -1,6 +1,7 @@
 //! Set-up beside a source that others administer. It only reads there (I31).
 
 mod second_log;
+pub(crate) mod start;
 pub(crate) mod state_dir;
 
 use std::path::Path;

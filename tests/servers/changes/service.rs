@@ -9,9 +9,14 @@ use tokio::process::Command;
 use super::feed::witness;
 use crate::support::operator::SOON;
 use crate::support::playground::PLIMSOLL;
-use crate::support::{Context, Flavor, Playground, Result, ensure, http, on_one_flavor, sql, wait};
+use crate::support::{
+    Context, Flavor, Playground, Result, ensure, http, on_both_flavors, sql, wait,
+};
 
-on_one_flavor!(mariadb, Mariadb, runs_until_now_get_each_change_once only_a_stalled_consumer_lags);
+on_both_flavors!(
+    a_consumer_starts_at_a_position_of_the_source;
+    mariadb: runs_until_now_get_each_change_once, only_a_stalled_consumer_lags
+);
 
 const SHOP: [&str; 3] =
     ["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)", "CREATE TABLE d.u (id INT)"];
@@ -99,5 +104,47 @@ async fn only_a_stalled_consumer_lags(flavor: Flavor) -> Result<()> {
     };
     ensure!(stored("pipe") <= stored("stopped"), "the position of a pipe has moved: {status}");
     drop(running);
+    play.end().await
+}
+
+async fn a_consumer_starts_at_a_position_of_the_source(flavor: Flavor) -> Result<()> {
+    let play = start(flavor, &[]).await?;
+    let source = play.source()?;
+    // The log has its first GTID set by then.
+    run(&play, &["--from=latest"]).await?;
+    insert(&play, 1).await?;
+    let starts = [sql::binlog_end(&source, flavor).await?, sql::gtids(&source, flavor).await?];
+    for (name, from) in ["position", "gtids"].into_iter().zip(&starts) {
+        let (first, second) = if name == "position" { (2, 3) } else { (4, 5) };
+        let options = ["--consumer", name, "--from", from];
+        insert(&play, first).await?;
+        let printed = run(&play, &options).await?;
+        ensure!(printed == Vec::from_iter(2..=first), "{from}: {printed:?}");
+        insert(&play, second).await?;
+        let printed = run(&play, &options).await?;
+        ensure!(printed == [second], "{from}, resumed: {printed:?}");
+    }
+    let (file, offset) = starts[0].split_once(':').context("no offset")?;
+    let inside = format!("{file}:{}", offset.parse::<u64>()? - 1);
+    let foreign = format!(
+        "{},{}",
+        starts[1],
+        match flavor {
+            Flavor::Mariadb => "9-9-9",
+            Flavor::Mysql => "11111111-71ca-11e1-9e33-c80aa9429562:1-3",
+        }
+    );
+    for (consumer, from, words) in [
+        ("gtids", starts[0].as_str(), "PLM725"),
+        ("new", &inside, "inside a transaction"),
+        ("new", &format!("{file}:999999999"), "not in this member's log"),
+        ("new", &foreign, "no GTID set that the source has had"),
+    ] {
+        let ran = run(&play, &["--consumer", consumer, "--from", from]).await;
+        ensure!(
+            ran.as_ref().is_err_and(|error| error.to_string().contains(words)),
+            "{from}: {ran:?}"
+        );
+    }
     play.end().await
 }

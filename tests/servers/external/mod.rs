@@ -6,6 +6,7 @@ mod computed;
 mod cutover;
 mod labels;
 mod failovers;
+mod from;
 mod generated;
 mod job;
 mod least;

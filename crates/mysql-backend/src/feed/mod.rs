@@ -20,6 +20,7 @@
 //!
 //! Does not: store offsets, serve HTTP, or retain the log (retention does, by `View::lowest_needed`).
 
+pub mod binlog_start;
 mod cascades;
 mod catch_up;
 mod committed;
@@ -56,7 +57,7 @@ pub mod xa_branches;
 pub use committed::{Committed, Step};
 pub use definitions::{
     Answer, Ask, Checker, Comparison, Definitions, Question, Tracked, add_known_labels,
-    await_definitions, is_partial, missing_generated, to_records,
+    await_definitions, is_partial, missing_generated, redefined_in_backlog, to_records,
 };
 pub use encoder::{Content, Encoder};
 pub use error::Error;

@@ -19,7 +19,8 @@ pub enum StartAt {
 }
 
 impl StartAt {
-    pub(super) fn parse(text: &str) -> Result<StartAt, Problem> {
+    /// Reads the key's value.
+    pub fn parse(text: &str) -> Result<StartAt, Problem> {
         match text {
             "current" => return Ok(StartAt::Current),
             "earliest" => return Ok(StartAt::Earliest),

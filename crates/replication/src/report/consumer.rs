@@ -45,6 +45,8 @@ pub enum FeedStart {
     Latest,
     /// After a token or a timestamp.
     Position,
+    /// After a GTID set or a position in the source's binlog, whose text has this checksum.
+    Binlog(u32),
 }
 
 impl Consumer {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use plimsoll_mysql_backend::feed::binlog_start::BinlogStart;
 use plimsoll_node::cut::Cut;
 
 use super::acknowledger::Acknowledger;
@@ -84,8 +85,10 @@ pub(super) fn run(
     anyhow::bail!("no agent has registered")
 }
 
-fn is_token(from: &str) -> bool {
-    !matches!(from, "earliest" | "latest") && !Cut::is_meant(from)
+pub(super) fn is_token(from: &str) -> bool {
+    !matches!(from, "earliest" | "latest")
+        && !Cut::is_meant(from)
+        && BinlogStart::parse(from).is_none()
 }
 
 struct Tail<S> {

@@ -13,7 +13,7 @@ use wal::{LogReader, Lsn};
 use super::agents::Agent;
 use super::full_disk::FullDisk;
 use super::script::Script;
-use super::{Args, WITHIN, follower, stdout};
+use super::{Args, WITHIN, follower, from, stdout};
 use crate::cli::embedded::{Embedded, final_alarm};
 use crate::client::agents::Agents;
 use crate::client::api::CoordinatorAddress;
@@ -112,9 +112,10 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
     // An earlier run may have ended before it had a position.
     let has_log = LogReader::open(&state.log_dir()).is_ok_and(|log| log.written().is_some());
     let verb = if has_log { "resuming" } else { "following" };
-    // The agent holds a snapshot back by itself.
-    let needs_definitions = starts_now || state.is_new() && !args.snapshot;
-    let config = state.configure(&source, None)?;
+    let mut config = state.configure(&source, None)?;
+    let has_backlog = from::apply(&mut args, (&state, &source), &mut config)?;
+    // The agent holds a snapshot or a backlog back by itself.
+    let needs_definitions = !has_backlog && (starts_now || state.is_new() && !args.snapshot);
     let (flushed, options) = (args.flushed.clone(), args.embedded.clone());
     let past_gap = format!("delete {}, and pass --snapshot", state.path.display());
     let (log, waits_until) = (state.log_dir(), Instant::now() + DEFINITIONS_WAIT);

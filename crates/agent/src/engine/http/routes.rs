@@ -63,7 +63,7 @@ fn change_feed(api: &mut Routes<Engine>) {
     api.get("/v1/changes", feed::changes, "changes", "Stream the change feed")
         .query::<Asked>(&[
             ("consumer", "Resume at this consumer's offset, which belongs to its filters. A new one is created at `from`."),
-            ("from", "A token, `timestamp:TIME`, `earliest` or `latest`. Required except with `snapshot` or a known consumer. A token or timestamp wins over the consumer's offset."),
+            ("from", "A token, `timestamp:TIME`, a GTID set, `FILE:POS`, `earliest` or `latest`. Required except with `snapshot` or a known consumer. A token or timestamp wins over the consumer's offset."),
             ("snapshot", "Start with the existing rows, in place of `from`. A consumer that has acknowledged its snapshot resumes instead."),
             ("tables", "Only these tables, such as `shop.orders,crm.*,tenant_*.invoices`."),
             ("exclude_columns", "In JSON: leave out these columns, such as `shop.users.password,*.*.ssn`."),

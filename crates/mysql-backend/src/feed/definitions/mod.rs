@@ -6,6 +6,7 @@
 //! A server computes the `generated` columns that a row lacks, by their `expressions`.
 
 mod ahead;
+mod backlog;
 mod check;
 mod expressions;
 mod generated;
@@ -32,6 +33,7 @@ use plimsoll_mysql::changes::statement::is_dml;
 use plimsoll_mysql::changes::{Change, DeclaredColumns, Row, Table, may_set_savepoint};
 use wal::{Body, LogReader, Lsn};
 
+pub use self::backlog::redefined_in_backlog;
 pub use self::check::{Checker, Comparison};
 pub use self::expressions::missing_generated;
 pub use self::generated::is_partial;

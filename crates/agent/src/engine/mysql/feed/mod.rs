@@ -3,9 +3,11 @@
 //! `query` has a request's options, `start` decides where it begins, and `snapshot` sends existing rows first. Remote
 //! readers come through `http/feed.rs`, and one in this process through `own`.
 
+mod backlog;
 mod catalog;
 pub(crate) mod commit_times;
 pub(crate) mod end;
+mod from_binlog;
 pub(crate) mod own;
 pub(crate) mod query;
 pub(crate) mod request;
@@ -17,6 +19,7 @@ use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::http::StatusCode;
 use bytes::Bytes;
+use plimsoll_mysql_backend::feed::binlog_start::BinlogStart;
 use plimsoll_mysql_backend::feed::snapshot::{Cursor, Options};
 use plimsoll_mysql_backend::feed::{self, Feed};
 use plimsoll_node::cluster::{ConsumerName, causes};
@@ -63,6 +66,7 @@ pub(crate) async fn begin(
                     --tables and --snapshot-tables (tables= and snapshot_tables=)";
         return Err(Refused::new(StatusCode::CONFLICT, Code::FEED_SNAPSHOT, text));
     }
+    Box::pin(backlog::check(parts, &request.options, after)).await?;
     // A table that is dropped later does not stop a consumer.
     let has_new_filters = known.as_ref().is_none_or(|known| {
         known.subscription.as_ref().is_some_and(|old| old.filters != subscription.filters)
@@ -103,6 +107,9 @@ async fn position_of(
         }
         None => bad("pass from=TOKEN, earliest or latest, or snapshot=true"),
     })?;
+    if let Some(start) = BinlogStart::parse(from) {
+        return Ok((Some(from_binlog::find(parts, &start).await?), None));
+    }
     let (position, cursor) =
         if Cut::is_meant(from) { (from, None) } else { Cursor::split(from).map_err(bad)? };
     Ok((start_after(parts, position).await?, cursor))

@@ -1,5 +1,6 @@
 //! The query parameters of `GET /v1/changes`.
 
+use plimsoll_mysql_backend::feed::binlog_start::BinlogStart;
 use plimsoll_mysql_backend::feed::snapshot::Options;
 use plimsoll_mysql_backend::feed::{Marks, Shape, Tables};
 use plimsoll_node::config::duration;
@@ -66,7 +67,9 @@ impl Asked {
             None => self.snapshot.then_some(FeedStart::Snapshot),
             Some("earliest") => Some(FeedStart::Earliest),
             Some("latest") => Some(FeedStart::Latest),
-            Some(_) => Some(FeedStart::Position),
+            Some(from) => Some(BinlogStart::parse(from).map_or(FeedStart::Position, |start| {
+                FeedStart::Binlog(crc32fast::hash(start.to_string().as_bytes()))
+            })),
         };
         Wanted {
             filters: filters(self.tables.as_deref(), self.exclude_columns.as_deref()),

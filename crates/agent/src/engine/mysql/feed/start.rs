@@ -76,6 +76,7 @@ pub(super) fn decide(
             let option = match other {
                 FeedStart::Snapshot => "--snapshot",
                 FeedStart::Earliest => "--from earliest",
+                FeedStart::Binlog(_) => "this --from",
                 _ => "--from latest",
             };
             return Err(format!(
@@ -96,7 +97,7 @@ mod tests {
 
     use super::*;
 
-    const STARTS: [FeedStart; 4] = [Snapshot, Earliest, Latest, Position];
+    const STARTS: [FeedStart; 6] = [Snapshot, Earliest, Latest, Position, Binlog(1), Binlog(2)];
 
     fn consumer(start: Option<FeedStart>, token: &str) -> Consumer {
         Consumer {
