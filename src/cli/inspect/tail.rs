@@ -8,6 +8,7 @@
 mod acknowledger;
 mod agents;
 mod cluster_threads;
+mod debezium;
 mod delivery;
 mod follower;
 mod from;
@@ -16,6 +17,8 @@ mod head;
 mod inlet;
 mod merge;
 mod merged;
+mod message;
+mod message_lines;
 mod printer;
 mod script;
 mod sink;
@@ -114,6 +117,9 @@ pub struct Args {
     /// Output format.
     #[arg(long, value_enum, default_value = "json")]
     format: Format,
+    /// With --format debezium: Debezium's `topic.prefix`, which begins each topic and is `source.name`.
+    #[arg(long, value_name = "NAME", default_value = "plimsoll", value_parser = topic_prefix)]
+    topic_prefix: String,
     /// With --format sql: a table on the target, created if needed, in which each transaction also
     /// stores its token for --consumer. Restart with --from that token, and nothing is skipped or
     /// applied twice.
@@ -158,6 +164,9 @@ struct Content {
     /// Add its kind and tables to each DDL statement, as `ddl`.
     #[arg(long)]
     describe_ddl: bool,
+    /// For Debezium's format.
+    #[arg(skip)]
+    describe_tables: bool,
     /// Continue past DML that the source logged in statement format, instead of stopping there. In
     /// JSON it is a line with the op `statement`. In SQL it is a comment and a warning, and is not
     /// applied.
@@ -182,6 +191,7 @@ impl Content {
             ("change_filters", self.change_filters),
             ("column_types", self.column_types),
             ("describe_ddl", self.describe_ddl),
+            ("describe_tables", self.describe_tables),
             ("report_statements", self.report_statements),
         ];
         switches.into_iter().filter(|(_, on)| *on).for_each(|(name, _)| add(name, "true"));
@@ -201,6 +211,27 @@ enum Format {
     Json,
     /// SQL statements.
     Sql,
+    /// The keys and values of Debezium's MySQL and MariaDB connectors (schemas/debezium.md).
+    Debezium,
+}
+
+fn topic_prefix(text: &str) -> Result<String, &'static str> {
+    let is_valid = !text.is_empty() && text.chars().all(debezium::is_topic_character);
+    is_valid.then(|| text.to_owned()).ok_or("use letters, digits, `.`, `_` and `-`")
+}
+
+/// Asks the feed for what Debezium's format needs.
+fn for_debezium(args: &mut Args) -> anyhow::Result<()> {
+    let Content { report_statements, conversions, .. } = &args.content;
+    let converts = conversions.convert_charsets && conversions.convert_types;
+    if *report_statements || !converts || !args.clusters.is_empty() {
+        return Err(usage(
+            "--format debezium does not take --clusters, --report-statements, --convert-charsets=false or \
+             --convert-types=false",
+        ));
+    }
+    args.content.describe_tables = true;
+    Ok(())
 }
 
 fn consumer(text: &str) -> Result<ConsumerName, String> {
@@ -217,11 +248,12 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 fn follow(mut args: Args) -> anyhow::Result<ExitCode> {
     let script = match args.format {
-        Format::Json if args.place.is_some() || args.without_triggers => {
+        Format::Json | Format::Debezium if args.place.is_some() || args.without_triggers => {
             return Err(usage("--place and --without-triggers are for --format sql"));
         }
         Format::Json if !args.clusters.is_empty() => return merged::run(args),
         Format::Json => None,
+        Format::Debezium => for_debezium(&mut args).map(|()| None)?,
         Format::Sql if !args.clusters.is_empty() => {
             return Err(usage("--clusters is for --format json"));
         }
@@ -252,7 +284,7 @@ fn follow(mut args: Args) -> anyhow::Result<ExitCode> {
         args.agent = find_agents(discovery)?;
     }
     let (agents, printer) =
-        (Agent::remote(client, &args.agent), Printer::new(script, args.snapshot, None)?);
+        (Agent::remote(client, &args.agent), Printer::new(script, &args, None)?);
     trailing::report(agents.clone(), &args, args.embedded.progress.clone())?;
     follower::run(agents, args, printer, String::new()).map(|()| ExitCode::SUCCESS)
 }

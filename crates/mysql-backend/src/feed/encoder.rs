@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use plimsoll_mysql::binlog::Event;
+use plimsoll_mysql::binlog::{Event, events};
 use plimsoll_mysql::changes::line::{NamedTable, Opening, check_values, field};
 use plimsoll_mysql::changes::statement::{excerpt, is_dml, unicode_session};
 use plimsoll_mysql::changes::{
@@ -21,7 +21,7 @@ use super::monitor::Monitor;
 use super::shaping::{NO_SERVER, Shaping};
 use super::{
     Committed, Definitions, Error, Language, Out, Shape, Step, Tables, Warning, ddl_warnings,
-    is_partial, line, numbered,
+    described, is_partial, line, numbered,
 };
 use crate::schema::{Ddl, TableName};
 
@@ -52,6 +52,8 @@ pub struct Encoder {
     generation: u64,
     /// For the next line.
     warnings: Vec<Warning>,
+    /// For the next line of DDL.
+    unlogged: Vec<NamedTable>,
 }
 
 /// What a line is about.
@@ -71,6 +73,13 @@ struct Current {
     held: Option<(Item, u64)>,
     /// It sends progress lines until the first line of a long read.
     reading_back: Option<Monitor>,
+}
+
+#[derive(Serialize)]
+struct WithServer<'a> {
+    #[serde(flatten)]
+    envelope: &'a Envelope,
+    server_id: u32,
 }
 
 #[derive(Serialize)]
@@ -94,6 +103,7 @@ impl Encoder {
             decoded: TableCache::default(),
             generation: definitions.generation(),
             warnings: Vec::new(),
+            unlogged: Vec::new(),
             tables,
             language,
             report_statements,
@@ -142,7 +152,13 @@ impl Encoder {
         {
             self.definitions.look_for_labels();
         }
-        let (opening, dialect) = (Opening::new(&envelope), log.dialect(lsn)?);
+        let first =
+            self.shaping.shape.describe_tables.then(|| events(&one.events).next()).flatten();
+        let opening = match first.and_then(Result::ok).map(|event| event.header.server_id) {
+            Some(server_id) => Opening::new(&WithServer { envelope: &envelope, server_id }),
+            None => Opening::new(&envelope),
+        };
+        let dialect = log.dialect(lsn)?;
         let mut current = Current {
             envelope,
             opening,
@@ -281,6 +297,8 @@ impl Encoder {
         out: &mut Out<'_>,
     ) -> Result<(), Error> {
         let Change::Statement { database, text, event } = &change else { return Ok(()) };
+        let existing = (self.shaping.shape.describe_tables)
+            .then(|| self.definitions.existing(&Ddl::of(database, text, event)));
         let rewrites = self.definitions.follow(&change);
         self.forget();
         let (lsn, is_wanted) = (current.envelope.lsn, self.tables.wants_change(&change));
@@ -294,6 +312,15 @@ impl Encoder {
                     || !current.dialect.mariadb && may_precede_rows(text, event);
                 self.shaping.exposure.check_ddl(&ddl, has_rows, &self.tables, lsn)?;
                 self.warnings.extend(ddl_warnings::of(&ddl, lsn, &self.tables));
+                if let Some(existing) = existing {
+                    let named = ddl.tables.iter().map(|it| self.definitions.fold(&it.0, &it.1));
+                    self.unlogged.extend(described::unlogged(
+                        &ddl,
+                        named.collect(),
+                        existing,
+                        &self.tables,
+                    ));
+                }
             }
         }
         if is_wanted { self.add(Item::Change(change), current, out) } else { Ok(()) }
@@ -359,6 +386,9 @@ impl Encoder {
                     is_ddl && self.shaping.shape.describe_ddl,
                     out,
                 )?;
+                if is_ddl && !self.unlogged.is_empty() {
+                    field("unlogged", &std::mem::take(&mut self.unlogged), out)?;
+                }
             }
             (Item::Cascade(cascade), _) => {
                 opening.write(place, "cascade", out)?;

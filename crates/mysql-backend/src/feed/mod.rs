@@ -27,6 +27,7 @@ mod committed;
 mod cursor;
 mod ddl_warnings;
 mod definitions;
+mod described;
 mod encoder;
 mod error;
 mod excluded;

@@ -9,6 +9,7 @@ use plimsoll_mysql::changes::{Row, Table, Value};
 use serde::{Serialize, Serializer};
 
 use super::ExcludedColumns;
+use super::described::Known;
 use super::sql::uuid;
 
 /// A consumer's output options.
@@ -24,6 +25,8 @@ pub struct Shape {
     pub column_types: bool,
     /// DDL has `ddl`.
     pub describe_ddl: bool,
+    /// Rows have `definition`, DDL has `unlogged`, and transactions have `server_id`.
+    pub describe_tables: bool,
 }
 
 type ToText = fn(&[u8]) -> Option<String>;
@@ -33,7 +36,7 @@ pub(super) struct TableShape {
     /// Without a key if a part of it is excluded.
     pub table: Arc<Table>,
     format: RowFormat,
-    /// The field `types`, or nothing.
+    /// The fields `types` and `definition`, if they are wanted.
     types: Vec<u8>,
     /// Empty if no column is excluded.
     excluded: Vec<bool>,
@@ -59,7 +62,12 @@ impl<T: Serialize> Serialize for Fields<T> {
 
 impl Shape {
     /// `types` has each column's SQL type, or is empty if they are unknown.
-    pub(super) fn of(&self, table: &Arc<Table>, types: Vec<String>) -> TableShape {
+    pub(super) fn of(
+        &self,
+        table: &Arc<Table>,
+        types: Vec<String>,
+        known: Known<'_>,
+    ) -> TableShape {
         let patterns = self.excluded.of(&table.database, &table.name);
         let is_excluded = |name: &str| patterns.iter().any(|it| it.matches_in_any_case(name));
         let mut excluded: Vec<bool> =
@@ -72,9 +80,15 @@ impl Shape {
         let mut to_text: Vec<_> = types.iter().map(to_text).collect();
         let mut types_field = Vec::new();
         if self.column_types && !types.is_empty() {
-            let all = table.columns.iter().map(|column| column.name.clone()).zip(types);
+            let all = table.columns.iter().map(|column| column.name.clone()).zip(&types);
             let types = Fields(all.filter(|(name, _)| !is_excluded(name)).collect());
             field("types", &types, &mut types_field).expect("plain data, written to memory");
+        }
+        if self.describe_tables && !types.is_empty() {
+            let all = types.iter().map(String::as_str).enumerate();
+            let shown = all.filter(|(at, _)| excluded.get(*at) != Some(&true));
+            field("definition", &known.describe(table, shown), &mut types_field)
+                .expect("plain data, written to memory");
         }
         let mut table = Arc::clone(table);
         if table.key.iter().any(|&at| excluded.get(at) == Some(&true)) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use plimsoll_mysql::changes::{self, Detail, Envelope, Table};
 use plimsoll_node::explain::Code;
 
+use super::described::Known;
 use super::exposure::Exposure;
 use super::shape::TableShape;
 use super::{Definitions, Error, Shape, Warning};
@@ -51,11 +52,18 @@ impl Shaping {
         }
         self.exposure.check_rows(table, envelope.lsn)?;
         let (name, mut types) = ((table.database.clone(), table.name.clone()), Vec::new());
+        let (describes, mut declared) = (self.shape.describe_tables, None);
         if table.detail == Detail::Full {
+            if describes {
+                declared = self.definitions.exact(table);
+                if declared.is_none() && self.definitions.is_unreachable() {
+                    return Err(NO_SERVER);
+                }
+            }
             for column in &table.columns {
                 let logged = column.sql_type();
                 let is_open = mariadb
-                    && (self.shape.convert_types || self.shape.column_types)
+                    && (self.shape.convert_types || self.shape.column_types || describes)
                     && matches!(&*logged, "binary(4)" | "binary(16)");
                 let declared = is_open.then(|| self.declared(&name, &column.name, warnings));
                 types.push(declared.transpose()?.flatten().map_or(logged, str::to_owned));
@@ -73,7 +81,8 @@ impl Shaping {
         if self.tables.len() >= TABLES_MAX {
             self.forget();
         }
-        let shape = Arc::new(self.shape.of(table, types));
+        let known = Known { mariadb, declared: declared.as_ref() };
+        let shape = Arc::new(self.shape.of(table, types, known));
         self.tables.insert(address, (Arc::clone(table), Arc::clone(&shape)));
         Ok(shape)
     }

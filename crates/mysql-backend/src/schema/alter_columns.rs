@@ -270,6 +270,7 @@ pub fn origins(
 fn computes_alike(old: &Column, new: &Column, redefined: bool) -> bool {
     match (&old.kind, &new.kind) {
         _ if !redefined => true,
+        (Kind::Geometry, Kind::Geometry) => true,
         _ if old.details != new.details || new.details.zerofill => false,
         (Kind::Integer { unsigned: was, .. }, Kind::Integer { unsigned, .. }) => was == unsigned,
         (Kind::Text { .. } | Kind::Enum(_) | Kind::Set(_), _) => false,

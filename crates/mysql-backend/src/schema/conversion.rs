@@ -63,6 +63,7 @@ fn type_keeps_values(session: &Session, strict: bool, old: &Column, new: &Column
         (Kind::Float, Kind::Float | Kind::Double) | (Kind::Double, Kind::Double) => {
             keeps_sign && new.details.digits.is_none()
         }
+        (Kind::Geometry, Kind::Geometry) => true,
         (Kind::Time(from), Kind::Time(to)) => to >= from,
         // Outside strict mode an invalid date becomes the zero date.
         (Kind::Datetime(from), Kind::Datetime(to)) => to >= from && strict,

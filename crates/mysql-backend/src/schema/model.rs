@@ -240,6 +240,9 @@ pub struct TypeDetails {
     pub boolean: bool,
     /// MariaDB's `JSON`, which is a `LONGTEXT` with a check.
     pub json: bool,
+    /// `POINT`, which is a [`Kind::Geometry`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub point: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -42,6 +42,8 @@ pub(crate) struct Ddl {
     pub adds_cascade: bool,
     /// It is an ALTER TABLE that may add or remove rows without row events.
     pub changes_rows: bool,
+    /// It has `OR REPLACE`.
+    pub replaces: bool,
 }
 
 impl Ddl {
@@ -88,7 +90,8 @@ impl Ddl {
         let adds_cascade = effect != Effect::None && (body..sql.len()).any(cascades);
         let changes_rows = kind == "alter_table"
             && (sql.has_modifier("IGNORE") || (body..sql.len()).any(moves_data));
-        Ddl { kind, tables, database, effect, adds_cascade, changes_rows }
+        let replaces = sql.has_modifier("REPLACE");
+        Ddl { kind, tables, database, effect, adds_cascade, changes_rows, replaces }
     }
 
     /// Whether rows may move from one of its tables to another.

@@ -124,6 +124,11 @@ impl Table {
         self.map.metadata().is_ok_and(|metadata| !metadata.names.is_empty())
     }
 
+    /// Whether the column takes NULL. `None` for the table of a snapshot.
+    pub fn is_nullable(&self, column: usize) -> Option<bool> {
+        self.map.nullable.get(column / 8).map(|bits| (bits >> (column % 8)) & 1 == 1)
+    }
+
     /// `database.table`, for messages.
     pub fn display(&self) -> String {
         format!("{}.{}", self.database, self.name)

@@ -60,7 +60,11 @@ pub(super) fn run(
         stalled: Default::default(),
     };
     for agent in agents.iter().cycle() {
-        let end = tail.follow(agent)?;
+        // A sink may fail with a code.
+        let coded = |error: io::Error| {
+            error.downcast::<Coded>().map_or_else(anyhow::Error::new, Into::into)
+        };
+        let end = tail.follow(agent).map_err(coded)?;
         tail.flush()?;
         match end {
             End::CaughtUp => return Ok(tail.finish()?),

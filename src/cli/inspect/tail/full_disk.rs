@@ -48,7 +48,7 @@ impl FullDisk {
         let path = consumer.as_ref().map(|name| state.join(format!("undelivered-{name}.zst")));
         let excluded = args.content.exclude_columns.clone();
         let undelivered = path.map(|path| Undelivered::open(path, from, excluded)).transpose()?;
-        let printer = Printer::new(script, args.snapshot, undelivered.clone())?;
+        let printer = Printer::new(script, args, undelivered.clone())?;
         let undelivered = undelivered.zip(consumer).filter(|_| !args.no_ack);
         Ok((FullDisk { undelivered, advice, has_failed: false }, printer))
     }

@@ -1,20 +1,22 @@
-//! Prints a feed on standard output, as JSON lines or as a script.
+//! Prints a feed on standard output, as JSON lines, as Debezium's messages or as a script.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 
 use super::delivery::Delivery;
 use super::head::{Head, is_checkpoint};
+use super::message_lines::{self, MessageLines};
 use super::script::Script;
 use super::sink::Sink;
-use super::stdout;
 use super::undelivered::Undelivered;
+use super::{Args, Format, stdout};
 use crate::explain::{Code, Coded};
 
 pub(super) struct Printer {
     out: BufWriter<Out>,
     /// Only its target knows what it has applied, so no position of a script is delivered.
     script: Option<Script>,
+    messages: Option<MessageLines>,
     delivery: Delivery<String>,
     snapshot: Snapshot,
 }
@@ -38,16 +40,16 @@ impl Write for Out {
 }
 
 impl Printer {
-    /// With `is_snapshot`, a script refuses a target that has rows already.
+    /// With `--snapshot`, a script refuses a target that has rows already.
     pub fn new(
         mut script: Option<Script>,
-        is_snapshot: bool,
+        args: &Args,
         undelivered: Option<Undelivered>,
     ) -> io::Result<Printer> {
         let mut out = if script.is_some() { stdout::buffered()? } else { stdout::for_lines()? };
         if let Some(script) = &mut script {
             script.begin(&mut out)?;
-            if is_snapshot {
+            if args.snapshot {
                 script.require_new_target(&mut out)?;
             }
         }
@@ -55,18 +57,25 @@ impl Printer {
         undelivered.iter().for_each(|it| it.trail_by(delivery.trailing_bytes()));
         let (capacity, file) = (out.capacity(), out.into_inner()?);
         let out = BufWriter::with_capacity(capacity, Out { file, undelivered });
-        Ok(Printer { out, script, delivery, snapshot: Snapshot::None })
+        let is_debezium = matches!(args.format, Format::Debezium);
+        let messages = is_debezium.then(|| MessageLines::new(&args.topic_prefix));
+        Ok(Printer { out, script, messages, delivery, snapshot: Snapshot::None })
     }
 }
 
 impl Sink for Printer {
     fn takes_parts(&self) -> bool {
-        self.script.is_none()
+        self.script.is_none() && self.messages.is_none()
     }
 
     fn opened(&mut self) -> io::Result<()> {
         let Some(undelivered) = &self.out.get_ref().undelivered else { return Ok(()) };
         let lines = undelivered.take_earlier()?;
+        if !lines.is_empty() && lines.starts_with(message_lines::START) != self.messages.is_some() {
+            let text = "the state directory has lines that the last run's reader may have lost, and they have \
+                        another --format. Repeat the last command into a file to get them";
+            return Err(io::Error::other(Coded::new(Code::CONSUMER_OPTIONS, text)));
+        }
         for line in lines.split_inclusive(|byte| *byte == b'\n') {
             self.out.write_all(line)?;
             self.delivery.wrote(line.len());
@@ -84,10 +93,14 @@ impl Sink for Printer {
         }
         let op = head.op.filter(|_| head.snapshot && !head.token.is_some_and(is_checkpoint));
         let Some(first) = self.snapshot.take(op, line) else { return Ok(()) };
+        if let Some(messages) = &mut self.messages {
+            self.delivery.wrote(messages.write(head, line, &mut self.out)?);
+        }
         match &mut self.script {
             Some(script) => return script.write(line, &mut self.out),
             // Without changes, no write would fail.
             None if head.is_progress() => stdout::check_open()?,
+            None if self.messages.is_some() => {}
             None => {
                 [&first, line].into_iter().try_for_each(|line| self.out.write_all(line))?;
                 self.delivery.wrote(first.len() + line.len());

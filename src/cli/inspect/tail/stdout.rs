@@ -14,8 +14,13 @@ const BUFFER_BYTES: usize = 128 << 10;
 /// With the default of 64 KiB, a pipe's writer and reader take turns instead of running together.
 const PIPE_BYTES: usize = 1 << 20;
 /// How the lines of `tail` begin.
-const OWN_LINES: [&[u8]; 4] =
-    [b"{\"token\":\"", b"{\"cluster\":", b"{\"from\":\"timestamp:", b"{\"op\":\"resolved\""];
+const OWN_LINES: [&[u8]; 5] = [
+    b"{\"token\":\"",
+    b"{\"cluster\":",
+    b"{\"from\":\"timestamp:",
+    b"{\"op\":\"resolved\"",
+    super::message_lines::START,
+];
 
 pub(super) fn kind() -> io::Result<FileType> {
     Ok(FileType::from_raw_mode(fstat(io::stdout())?.st_mode))

@@ -18,7 +18,8 @@ use super::server::Server;
 use super::tracked::Tracked;
 use super::{Ask, Question, Scope, has_new_server};
 use crate::schema::{
-    self, Context, ForeignKey, Kind, RowDefinition, Table, TableName, is_system_database,
+    self, Context, Ddl, Effect, ForeignKey, Kind, RowDefinition, Table, TableName,
+    is_system_database,
 };
 
 /// For definitions that the source is about to record, as just after a cluster's start.
@@ -106,6 +107,24 @@ impl Lookup {
     /// [`Tracked::stopped`] of the statement that was just followed.
     pub fn take_stopped(&mut self) -> Vec<(TableName, String)> {
         self.tracked.as_mut().map(|it| take(&mut it.stopped)).unwrap_or_default()
+    }
+
+    /// As [`super::Definitions::existing`].
+    pub fn existing(&mut self, ddl: &Ddl) -> Vec<TableName> {
+        let position = self.checker.ahead.position();
+        let tracked = self.load(position.previous().unwrap_or(position));
+        // Definitions that were read later may already lack a dropped table.
+        let is_certain = tracked.is_recorded && tracked.holds_before(position);
+        if let Effect::DropDatabase(database) = &ddl.effect {
+            let all = tracked.context().table_name(database, "*");
+            let known = tracked.names().filter(|name| name.database == all.database).cloned();
+            return if is_certain { known.collect() } else { vec![all.clone()] };
+        }
+        let fold =
+            |(database, name): &(String, String)| tracked.context().table_name(database, name);
+        let mut named: Vec<TableName> = ddl.tables.iter().map(fold).collect();
+        named.retain(|name| !is_certain || tracked.get(name).is_some());
+        named
     }
 
     /// Whether [`Lookup::see`] needs the record.

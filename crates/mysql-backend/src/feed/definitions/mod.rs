@@ -40,7 +40,7 @@ pub use self::generated::is_partial;
 pub(super) use self::history::{has_new_server, scan};
 pub use self::known_labels::add_known_labels;
 pub(super) use self::lookup::CascadingKey;
-use self::lookup::{CascadingKeys, Lookup};
+use self::lookup::{CascadingKeys, Lookup, has_names_of};
 pub use self::question::{Answer, Question, Scope};
 pub use self::record::to_records;
 pub use self::recorded::await_definitions;
@@ -50,7 +50,7 @@ use super::Tables;
 use super::catch_up::CatchUp;
 use super::monitor::Monitor;
 use crate::catalog::TableName;
-use crate::schema::{self, Context, Ddl, Effect, Kind};
+use crate::schema::{self, Context, Ddl, Doubt, Effect, Kind};
 
 /// An answer that was given without the server that it needed is withdrawn after so long.
 const PROVISIONAL_FOR: Duration = Duration::from_secs(1);
@@ -256,6 +256,21 @@ impl Definitions {
     /// The definition that goes with a table map. For lack of that, it is a server's current one.
     pub(super) fn table(&self, logged: &Table) -> Option<schema::Table> {
         self.with(|lookup| lookup.closest(logged))?
+    }
+
+    /// The definition at the position. Its indexes are certain if the table map has no key.
+    pub(super) fn exact(&self, logged: &Table) -> Option<schema::Table> {
+        let is_right = |table: &schema::Table| {
+            has_names_of(table, logged) && !(logged.key.is_empty() && table.doubts(Doubt::Keys))
+        };
+        let name = self.fold(&logged.database, &logged.name);
+        self.with(|lookup| lookup.table(&name, is_right))?
+    }
+
+    /// The tables that the DDL at the position names, or whose database it drops, and that may exist before it. `*` stands
+    /// for all of a database. Call it before [`Definitions::follow`].
+    pub(super) fn existing(&self, ddl: &Ddl) -> Vec<schema::TableName> {
+        self.with(|lookup| lookup.existing(ddl)).unwrap_or_default()
     }
 
     /// As [`Checker::complete`], at the position.

@@ -164,6 +164,11 @@ impl Tracked {
         self.at
     }
 
+    /// Whether they have no effect of this record or a later one.
+    pub(super) fn holds_before(&self, lsn: Lsn) -> bool {
+        self.at < lsn && self.read_until < Some(lsn)
+    }
+
     /// Follows the DDL up to the log's end.
     ///
     /// # Errors

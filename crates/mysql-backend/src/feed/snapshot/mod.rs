@@ -23,9 +23,11 @@ use wal::Lsn;
 pub use self::options::Options;
 pub use super::catch_up::CatchUp;
 pub use super::cursor::Cursor;
+use super::described::Known;
 use super::shape::TableShape;
 use super::sql::SqlEncoder;
 use super::{Warning, line};
+use crate::schema::{self, Context, read_definition};
 use crate::snapshot::{Batch, Catalog, Error, Storage, Table, quoted};
 use crate::table_sql::key::Key;
 
@@ -125,7 +127,10 @@ impl Lines {
             let is_integer = |at: &usize| types[*at].trim_end_matches(" unsigned").ends_with("int");
             let is_ordered = table.storage == Storage::Transactional && !table.key.is_empty();
             let is_comparable = selected.table().key.iter().all(is_integer);
-            let shape = options.shape.of(selected.table(), types);
+            let declared =
+                options.shape.describe_tables.then(|| declared(table, mariadb)).flatten();
+            let known = Known { mariadb, declared: declared.as_ref() };
+            let shape = options.shape.of(selected.table(), types, known);
             let has_integer_key = is_ordered
                 && is_comparable
                 && shape.table.key.len() == table.key.len()
@@ -271,6 +276,12 @@ impl Lines {
         self.opening = opening(&self.position.to_string(), self.lsn, &self.position);
         self.mark("snapshot_end", "SET foreign_key_checks=1;\n", true)
     }
+}
+
+fn declared(table: &Table, mariadb: bool) -> Option<schema::Table> {
+    let context = Context { mariadb, ..Context::default() };
+    let name = context.table_name(&table.database, &table.name);
+    read_definition(&context, name, &table.definition.0).ok()
 }
 
 /// `CREATE kind rest` as a statement that an interrupted script can run again.

@@ -96,6 +96,7 @@ pub fn data_type(sql: &mut Cursor<'_>, session: &Session) -> Option<DataType> {
     parsed.details.boolean =
         is_narrow && parsed.kind == Kind::Integer { bytes: 1, unsigned: false };
     parsed.details.json = name == "JSON" && session.mariadb;
+    parsed.details.point = name == "POINT";
     Some(parsed)
 }
 

@@ -52,6 +52,9 @@ pub(crate) struct Asked {
     /// Add `ddl` to each DDL.
     #[serde(default)]
     describe_ddl: bool,
+    /// Add `definition` to each row, `unlogged` to DDL that changes rows, and `server_id` to each transaction.
+    #[serde(default)]
+    describe_tables: bool,
     progress_interval: Option<String>,
     #[serde(default)]
     xa: bool,
@@ -80,7 +83,7 @@ impl Asked {
     }
 
     pub(super) fn request(&self) -> Result<Request, Refused> {
-        let &Asked { column_types, describe_ddl, .. } = self;
+        let &Asked { column_types, describe_ddl, describe_tables, .. } = self;
         let &Asked { without_triggers, report_statements, allow_missing, .. } = self;
         let tables = |text: &Option<String>| {
             text.as_deref().map(str::parse::<Tables>).transpose().map_err(bad)
@@ -94,17 +97,19 @@ impl Asked {
             convert_types: self.convert_types,
             column_types,
             describe_ddl,
+            describe_tables,
         };
         let sql = matches!(self.format, Format::Sql);
         if sql
             && (self.exclude_columns.is_some()
                 || column_types
                 || describe_ddl
+                || describe_tables
                 || self.resumable
                 || added.is_some())
         {
-            return Err(bad("exclude_columns, column_types, describe_ddl, resumable and \
-                 snapshot_tables need format=json"));
+            return Err(bad("exclude_columns, column_types, describe_ddl, describe_tables, \
+                 resumable and snapshot_tables need format=json"));
         }
         if self.snapshot && self.from.is_some() {
             return Err(bad("pass either snapshot=true or from"));
