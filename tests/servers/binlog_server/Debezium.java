@@ -3,7 +3,7 @@ import io.debezium.engine.format.Json;
 import java.io.FileReader;
 import java.util.Properties;
 
-/** Runs the connector in a properties file, and prints each change as JSON. */
+/** Runs the connector in a properties file, and prints each change as JSON: with a second argument, also its topic and key. */
 public class Debezium {
     public static void main(String[] arguments) throws Exception {
         Properties settings = new Properties();
@@ -17,7 +17,9 @@ public class Debezium {
                     }
                     Runtime.getRuntime().halt(1);
                 })
-                .notifying(change -> System.out.println(change.value()))
+                .notifying(change -> System.out.println(arguments.length == 1 ? change.value()
+                        : "{\"topic\":\"%s\",\"key\":%s,\"value\":%s}"
+                                .formatted(change.destination(), change.key(), change.value())))
                 .build()
                 .run();
     }

@@ -4,6 +4,7 @@ mod cluster;
 mod commands;
 mod computed;
 mod cutover;
+mod debezium;
 mod labels;
 mod failovers;
 mod from;

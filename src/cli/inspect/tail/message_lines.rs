@@ -57,3 +57,24 @@ impl MessageLines {
         Ok(size)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Saved lines are searched for these positions.
+    #[test]
+    fn only_a_transactions_last_line_has_its_position() {
+        let line = concat!(
+            r#"{"token":"T","lsn":7,"timestamp":"1.1","index":0,"last":true,"op":"delete","table":{"database":"d","name":"t"},"#,
+            r#""before":{"last":1},"after":null,"definition":{"flavor":"mysql","columns":[["last","int"]],"key":["last"]}}"#,
+            "\n"
+        );
+        let (line, mut out) = (line.as_bytes(), Vec::new());
+        let size =
+            MessageLines::new("p").write(&Head::read(line).unwrap(), line, &mut out).unwrap();
+        let lines = out.split_inclusive(|byte| *byte == b'\n');
+        let ends: Vec<_> = lines.map(|line| Head::read(line).unwrap().end()).collect();
+        assert_eq!((size, ends), (out.len(), vec![None, Some("T")]));
+    }
+}

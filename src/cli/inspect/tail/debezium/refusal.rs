@@ -57,7 +57,8 @@ impl Refusals {
         };
         let warned = || {
             let mut all = head.warnings.iter();
-            let warning = all.find(|warning| warning.code.parse() == Ok(Code::FEED_UNLOGGED))?;
+            let warning =
+                all.find(|warning| warning.code.parse::<Code>() == Ok(Code::FEED_UNLOGGED))?;
             Some(format!(
                 "{}. Debezium's format cannot tell that to consumers. Leave such tables out of --tables, and \
                  pass --change-filters",
