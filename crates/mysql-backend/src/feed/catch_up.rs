@@ -1,6 +1,7 @@
 //! Brings the rows that a reader has to the position of a new snapshot, which then delivers the others.
 //!
-//! Changes to rows after the [`Cursor`] are left out, because the snapshot contains them. All DDL is delivered.
+//! Changes to rows after the [`Cursor`] are left out, because the snapshot contains them, unless the reader has a destination.
+//! All DDL is delivered.
 
 use plimsoll_mysql::changes::{Error, Operation, Row, RowChange, Table, Value};
 use wal::Lsn;
@@ -15,6 +16,8 @@ pub struct CatchUp {
     /// The tables that the snapshot is about, among the selected ones.
     pub(super) added: Tables,
     pub(super) through: Lsn,
+    /// The reader may have rows after the cursor, from an earlier attempt. Only their deletes remove them.
+    pub(super) keeps_all: bool,
 }
 
 impl CatchUp {
@@ -30,7 +33,8 @@ impl CatchUp {
 
     pub(super) fn skips_name(&self, name: (&String, &String)) -> bool {
         let Cursor { table, key, .. } = &self.cursor;
-        self.added.wants_name(name.0, name.1)
+        !self.keeps_all
+            && self.added.wants_name(name.0, name.1)
             && (name > (&table.0, &table.1) || name == (&table.0, &table.1) && key.is_empty())
     }
 
@@ -41,7 +45,7 @@ impl CatchUp {
         }
         let (name, Cursor { table, key, .. }) =
             ((&row.table.database, &row.table.name), &self.cursor);
-        if !self.added.wants_name(name.0, name.1) || name < (&table.0, &table.1) {
+        if self.keeps_all || !self.added.wants_name(name.0, name.1) || name < (&table.0, &table.1) {
             return Ok(Some(row));
         }
         let incomplete = || {

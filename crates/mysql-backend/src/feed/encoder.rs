@@ -21,7 +21,7 @@ use super::monitor::Monitor;
 use super::shaping::{NO_SERVER, Shaping};
 use super::{
     Committed, Definitions, Error, Language, Out, Shape, Step, Tables, Warning, ddl_warnings,
-    described, is_partial, line, numbered,
+    described, is_partial, line, numbered, topics,
 };
 use crate::schema::{Ddl, TableName};
 
@@ -297,9 +297,10 @@ impl Encoder {
         out: &mut Out<'_>,
     ) -> Result<(), Error> {
         let Change::Statement { database, text, event } = &change else { return Ok(()) };
-        let existing = (self.shaping.shape.describe_tables)
+        let Shape { describe_tables, topics, .. } = self.shaping.shape;
+        let existing = (describe_tables || topics)
             .then(|| self.definitions.existing(&Ddl::of(database, text, event)));
-        let rewrites = self.definitions.follow(&change);
+        let rewrite = self.definitions.follow(&change);
         self.forget();
         let (lsn, is_wanted) = (current.envelope.lsn, self.tables.wants_change(&change));
         if matches!(self.language, Language::Json) {
@@ -307,12 +308,19 @@ impl Encoder {
             let mut ddl = Ddl::of(database, text, event);
             self.shaping.exposure.follow(&ddl);
             if is_wanted {
-                ddl.changes_rows |= rewrites;
+                ddl.changes_rows |= rewrite.values;
+                if topics && topics::may_be_affected_by(&ddl) {
+                    topics::check(&self.tables, &self.definitions)
+                        .map_err(|why| Error::NoTopic { lsn, why })?;
+                }
                 let has_rows = current.class == TransactionClass::CreateSelect
                     || !current.dialect.mariadb && may_precede_rows(text, event);
                 self.shaping.exposure.check_ddl(&ddl, has_rows, &self.tables, lsn)?;
                 self.warnings.extend(ddl_warnings::of(&ddl, lsn, &self.tables));
                 if let Some(existing) = existing {
+                    // A topic would keep the messages with the old keys.
+                    ddl.changes_rows |=
+                        topics && if describe_tables { rewrite.keys } else { rewrite.json_keys };
                     let named = ddl.tables.iter().map(|it| self.definitions.fold(&it.0, &it.1));
                     self.unlogged.extend(described::unlogged(
                         &ddl,

@@ -2,7 +2,7 @@
 
 use plimsoll_mysql::changes;
 use plimsoll_node::cluster::ErrorClass;
-use plimsoll_node::explain::{Code, of_log};
+use plimsoll_node::explain::{Code, Coded, of_log};
 use plimsoll_replication::archive;
 use wal::Lsn;
 
@@ -51,6 +51,9 @@ pub enum Error {
         tables: String,
         why: String,
     },
+    /// After DDL, a selected table cannot have a Kafka topic.
+    #[error("after the DDL at LSN {lsn}, {why}")]
+    NoTopic { lsn: Lsn, why: Coded },
     /// An XA COMMIT without its XA PREPARE.
     #[error("LSN {lsn} commits the XA transaction {xid}, whose XA PREPARE is not in this log")]
     NotPrepared {
@@ -86,6 +89,7 @@ impl Error {
             | Error::Inexpressible { .. }
             | Error::Exposed { .. }
             | Error::Unknowable { .. }
+            | Error::NoTopic { .. }
             | Error::NotPrepared { .. }
             | Error::NoBeginning { .. } => ErrorClass::Fatal,
         }
@@ -99,6 +103,7 @@ impl Error {
             Error::Inexpressible { .. } => Code::UNSAID,
             Error::Exposed { .. } => Code::FEED_FILTER,
             Error::Unknowable { .. } => Code::FEED_UNLOGGED,
+            Error::NoTopic { why, .. } => why.code,
             Error::NotPrepared { .. } | Error::NoBeginning { .. } => Code::LOG_GONE,
             Error::Ended(_) | Error::Output(_) => Code::FEED_FULL,
         }

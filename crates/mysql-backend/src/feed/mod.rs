@@ -50,6 +50,7 @@ mod shape;
 mod shaping;
 pub mod snapshot;
 pub mod sql;
+pub mod topics;
 mod unmatched;
 mod warning;
 mod xa;

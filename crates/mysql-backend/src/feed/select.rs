@@ -100,7 +100,8 @@ impl Tables {
         })
     }
 
-    pub(super) fn wants_name(&self, database: &str, table: &str) -> bool {
+    /// As [`Tables::wants`].
+    pub fn wants_name(&self, database: &str, table: &str) -> bool {
         self.0.is_empty() || self.0.iter().any(|entry| entry.matches(database, table))
     }
 

@@ -27,6 +27,9 @@ pub struct Shape {
     pub describe_ddl: bool,
     /// Rows have `definition`, DDL has `unlogged`, and transactions have `server_id`.
     pub describe_tables: bool,
+    /// The feed ends before DDL after which a table cannot have a Kafka topic. DDL has `unlogged`, also if it changes
+    /// a key.
+    pub topics: bool,
 }
 
 type ToText = fn(&[u8]) -> Option<String>;

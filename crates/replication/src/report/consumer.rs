@@ -31,6 +31,9 @@ pub struct Subscription {
     pub filters: String,
     /// Where it began.
     pub start: FeedStart,
+    /// Where its reader delivers the changes, if it has said so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub destination: Option<String>,
 }
 
 /// Where a feed is asked to begin.

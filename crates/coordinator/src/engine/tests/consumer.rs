@@ -52,7 +52,8 @@ fn a_feed_that_starts_earlier_moves_the_offset_back() {
     let mut rig = Rig::new(3, 2);
     rig.open("a", Some(7));
     rig.acknowledge("a", 9, 5);
-    let subscription = Some(Subscription { filters: String::new(), start: FeedStart::Latest });
+    let subscription =
+        Some(Subscription { filters: String::new(), start: FeedStart::Latest, destination: None });
     for (from, stored, token) in [(12, 9, Some("token 9")), (8, 8, None)] {
         let (behind, sent) = (Lsn::new(from), subscription.clone());
         rig.consumer(ConsumerAsk::Open { name: named("a"), behind, subscription: sent }, 6);

@@ -15,7 +15,7 @@ use wal::{Body, LogReader, Lsn};
 use super::ahead::Later;
 use super::check::{Checker, Comparison};
 use super::server::Server;
-use super::tracked::Tracked;
+use super::tracked::{Rewrite, Tracked};
 use super::{Ask, Question, Scope, has_new_server};
 use crate::schema::{
     self, Context, Ddl, Effect, ForeignKey, Kind, RowDefinition, Table, TableName,
@@ -92,16 +92,15 @@ impl Lookup {
     }
 
     /// Returns whether it is an ALTER that may have changed values.
-    pub fn follow(&mut self, statement: (&str, &str), event: &Event, is_alter: bool) -> bool {
+    pub fn follow(&mut self, statement: (&str, &str), event: &Event, is_alter: bool) -> Rewrite {
         let position = self.checker.ahead.position();
         // That takes the definition from before it.
         if let Some(before) = position.previous().filter(|_| is_alter && self.tracked.is_none()) {
             self.load(before);
         }
-        let rewrites =
-            self.tracked.as_mut().is_some_and(|it| it.follow(position, statement, event));
+        let rewrite = self.tracked.as_mut().map(|it| it.follow(position, statement, event));
         self.forget_answers();
-        is_alter && rewrites
+        rewrite.filter(|_| is_alter).unwrap_or_default()
     }
 
     /// [`Tracked::stopped`] of the statement that was just followed.

@@ -45,7 +45,7 @@ pub use self::question::{Answer, Question, Scope};
 pub use self::record::to_records;
 pub use self::recorded::await_definitions;
 use self::server::Server;
-pub use self::tracked::Tracked;
+pub use self::tracked::{Rewrite, Tracked};
 use super::Tables;
 use super::catch_up::CatchUp;
 use super::monitor::Monitor;
@@ -138,17 +138,17 @@ impl Definitions {
         }
     }
 
-    /// Call with each change, before the next one is read. Returns whether it is an ALTER that may have changed values.
-    pub fn follow(&self, change: &Change) -> bool {
-        let Change::Statement { database, text, event } = change else { return false };
+    /// Call with each change, before the next one is read. Returns what it does to existing rows, if it is an ALTER.
+    pub fn follow(&self, change: &Change) -> Rewrite {
+        let Change::Statement { database, text, event } = change else { return Rewrite::default() };
         let ddl = Ddl::of(database, text, event);
         self.server.follow(&ddl);
         // CREATE TABLE ... SELECT in statement format is both.
         if is_dml(text, event) && ddl.effect == Effect::None {
-            return false;
+            return Rewrite::default();
         }
         let is_alter = matches!(ddl.effect, Effect::Alter { .. });
-        self.with(|lookup| lookup.follow((database, text), event, is_alter)).unwrap_or(false)
+        self.with(|lookup| lookup.follow((database, text), event, is_alter)).unwrap_or_default()
     }
 
     /// The tables whose cascades cannot be known after the DDL that was just followed, and why.
@@ -204,6 +204,18 @@ impl Definitions {
                     && lookup.checker.ahead.recorded(Lsn::FIRST).is_some_and(has_it)
         };
         self.with(find).unwrap_or(false)
+    }
+
+    /// What `work` finds in the definitions that the log has at the position, or soon after it.
+    pub(super) fn in_recorded<T>(&self, work: impl Fn(&Tracked) -> T) -> Option<T> {
+        self.with(|lookup| {
+            if !lookup.tracked().is_recorded
+                && let Some(later) = lookup.checker.ahead.recorded(Lsn::FIRST)
+            {
+                return work(later);
+            }
+            work(lookup.tracked())
+        })
     }
 
     /// A server's current answer.

@@ -18,8 +18,8 @@ use crate::feed::monitor::Monitor;
 use crate::feed::xa::dialect_at;
 use crate::gtids::lookup::back;
 use crate::schema::{
-    self, Context, Ddl, Doubt, Effect, Export, ExportedTable, ForeignKey, Schema, Table, TableName,
-    has_unknown_labels, is_system_database,
+    self, Context, Ddl, Doubt, Effect, Export, ExportedTable, ForeignKey, IndexKind, Kind, Schema,
+    Table, TableName, has_unknown_labels, is_system_database,
 };
 use crate::snapshot::Storage;
 
@@ -54,6 +54,16 @@ pub struct Tracked {
     pub(super) stopped: Vec<(TableName, String)>,
 }
 
+/// What a statement may have done to existing rows.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Rewrite {
+    pub values: bool,
+    /// Their keys have other columns or types, apart from the size of integers.
+    pub keys: bool,
+    /// The same, or a column of the key has become a BIGINT, which is a string in the feed, or the reverse.
+    pub json_keys: bool,
+}
+
 fn may_cascade(table: &ExportedTable) -> bool {
     let sql = String::from_utf8_lossy(&table.definition.0);
     sql.contains(" CASCADE") || sql.contains(" SET NULL")
@@ -71,6 +81,32 @@ fn rewrites_values(change: &schema::Change) -> bool {
     after.lost.is_some()
         || after.doubts(Doubt::Columns) && !before.doubts(Doubt::Columns)
         || change.origins.iter().any(|origin| matches!(origin, schema::Origin::Cut { .. }))
+}
+
+/// The columns that may identify a row, each with as much of its type as shows in a value. Integers up to
+/// `same_bytes` look the same.
+fn key_form(table: &Table, same_bytes: u8) -> Vec<(&str, Kind)> {
+    let has_primary = table.indexes.iter().any(|index| index.kind == IndexKind::Primary);
+    let kind = if has_primary { IndexKind::Primary } else { IndexKind::Unique };
+    let names = table.indexes.iter().filter(|it| it.kind == kind).flat_map(|it| &it.columns);
+    let form = |kind: &Kind| match *kind {
+        Kind::Integer { bytes, .. } => {
+            Kind::Integer { bytes: bytes.max(same_bytes), unsigned: false }
+        }
+        Kind::Decimal { scale, .. } => Kind::Decimal { precision: 0, scale },
+        Kind::Text { .. } | Kind::Enum(_) => {
+            Kind::Text { length: 0, fixed: false, charset: String::new() }
+        }
+        Kind::Binary { fixed: false, .. } => Kind::Binary { length: 0, fixed: false },
+        _ => kind.clone(),
+    };
+    let columns = names.filter_map(|name| table.columns.get(table.position(name)?));
+    columns.map(|column| (column.name.as_str(), form(&column.kind))).collect()
+}
+
+fn rewrites_keys(change: &schema::Change, same_bytes: u8) -> bool {
+    let both = change.before.as_ref().zip(change.after.as_ref());
+    both.is_some_and(|(before, after)| key_form(before, same_bytes) != key_form(after, same_bytes))
 }
 
 /// Whether a CREATE may have found its object there already.
@@ -155,7 +191,7 @@ impl Tracked {
         self.is_recorded && self.schema.tables.values().all(is_settled)
     }
 
-    pub(super) fn context(&self) -> &Context {
+    pub(crate) fn context(&self) -> &Context {
         &self.schema.context
     }
 
@@ -207,28 +243,32 @@ impl Tracked {
         *self = Tracked { has_doubts: true, ..Tracked::empty(context, self.at) };
     }
 
-    /// Ignores a record that it has followed already. Returns whether values of existing rows may have changed.
+    /// Ignores a record that it has followed already.
     pub(super) fn follow(
         &mut self,
         lsn: Lsn,
         (database, text): (&str, &str),
         event: &Event,
-    ) -> bool {
+    ) -> Rewrite {
         self.stopped.clear();
         if lsn <= self.at {
-            return false;
+            return Rewrite::default();
         }
         (self.at, self.schema.context.is_ahead) = (lsn, Some(lsn) <= self.read_until);
         let ddl = Ddl::of(database, text, event);
         if !self.is_recorded && is_conditional(&ddl, text) {
-            return false;
+            return Rewrite::default();
         }
         self.prepare(&ddl, (database, text), event);
         let Ok(outcome) = schema::follow_event(&mut self.schema, (database, text), event) else {
             self.forget();
-            return true;
+            return Rewrite { values: true, ..Rewrite::default() };
         };
-        let rewrites = outcome.changes.iter().any(rewrites_values);
+        let rewrite = Rewrite {
+            values: outcome.changes.iter().any(rewrites_values),
+            keys: outcome.changes.iter().any(|it| rewrites_keys(it, 8)),
+            json_keys: outcome.changes.iter().any(|it| rewrites_keys(it, 4)),
+        };
         let mut changed = outcome.changes.iter().filter_map(|change| change.after.as_ref());
         self.has_doubts |= outcome.incomplete.is_some() || changed.any(is_doubtful);
         let mut still_unknown = Vec::new();
@@ -257,7 +297,7 @@ impl Tracked {
                 self.doubt_keys(name);
             }
         }
-        rewrites
+        rewrite
     }
 
     /// Gives the schema what following the statement needs.
@@ -306,7 +346,7 @@ impl Tracked {
         self.schema.tables.get(name)
     }
 
-    pub(super) fn names(&self) -> impl Iterator<Item = &TableName> {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &TableName> {
         self.schema.tables.keys().chain(self.unparsed.keys())
     }
 

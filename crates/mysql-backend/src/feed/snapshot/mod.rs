@@ -193,6 +193,11 @@ impl Lines {
         out
     }
 
+    /// The token that resumes the snapshot before its first row. Call it before any line is made.
+    pub fn first_token(&self) -> Option<String> {
+        self.cursor.as_ref().map(|cursor| cursor.token(&self.position))
+    }
+
     /// The lines before the rows.
     pub fn start(&mut self) -> Vec<u8> {
         let mut out = self.mark("snapshot_start", "", false);

@@ -13,6 +13,8 @@ pub struct Options {
     pub added: Option<Tables>,
     pub sql: bool,
     pub shape: Shape,
+    /// The reader cannot take back the rows that it was sent after its last checkpoint.
+    pub has_destination: bool,
 }
 
 impl Options {

@@ -23,10 +23,10 @@ impl CatchUp {
         definitions: Arc<Definitions>,
     ) -> CatchUp {
         let same = |one: &str, other: &str| one.to_lowercase() == other.to_lowercase();
-        let tables = &options.tables;
+        let (tables, keeps_all) = (&options.tables, options.has_destination);
         let mut added = options.snapshot_tables(Some(&cursor));
         if cursor.reads_all && cursor.table == TableName::default() {
-            return CatchUp { cursor, added, through };
+            return CatchUp { cursor, added, through, keeps_all };
         }
         let scanned = scan(log, Lsn::after(after)..=through, &Monitor::default(), |_, ddl| {
             let current = cursor.table.clone();
@@ -55,7 +55,7 @@ impl CatchUp {
                 cursor.rewind(table);
             }
         });
-        let mut catch_up = CatchUp { cursor, added, through };
+        let mut catch_up = CatchUp { cursor, added, through, keeps_all };
         match scanned.and_then(|()| cascades(log, after, &catch_up, options, definitions)) {
             Ok(cascades) => catch_up.rewind_for(&cascades),
             // The records are only in the archive.

@@ -43,7 +43,7 @@ pub(crate) async fn begin(
 ) -> Result<Feed, Refused> {
     let Query(asked) = asked.map_err(|error| bad(error.body_text()))?;
     let request = asked.request()?;
-    let Options { tables, added, sql, .. } = request.options.clone();
+    let Options { tables, added, sql, has_destination, .. } = request.options.clone();
     let wanted = asked.wanted();
     let name = asked.consumer.map(name).transpose()?;
     let known = match name.clone() {
@@ -52,16 +52,26 @@ pub(crate) async fn begin(
     };
     let (begin, subscription) = decide(known.as_ref(), &wanted)
         .map_err(|why| Refused::new(StatusCode::CONFLICT, Code::CONSUMER_OPTIONS, why))?;
-    let (after, cursor) = match (begin, &known) {
+    let (after, mut cursor) = match (begin, &known) {
         (Begin::Snapshot, _) => {
-            let cursor = asked.resumable.then(|| Cursor::new(&tables, added.as_ref(), true));
+            let cursor = (asked.resumable || has_destination)
+                .then(|| Cursor::new(&tables, added.as_ref(), true));
             let start = Start::New { consumer: name.map(|name| (name, subscription)), cursor };
             return Box::pin(snapshot::begin(parts, request, start)).await;
         }
         (Begin::Resume, Some(known)) => (known.acknowledged, goes_on(parts, known)?),
         _ => position_of(parts, name.as_ref(), asked.from.as_deref()).await?,
     };
-    if cursor.as_ref().is_some_and(|cursor| sql || !cursor.fits(&tables, added.as_ref())) {
+    let is_unfit = |cursor: &Cursor| sql || !cursor.fits(&tables, added.as_ref());
+    // The cursor may have passed the tables that are to be read again.
+    let reads_again = added.is_some() && asked.from.is_some() && name.is_some();
+    if has_destination
+        && cursor.as_ref().is_some_and(|it| reads_again || wanted.changes_filters && is_unfit(it))
+    {
+        // A destination misses no change, so it can be sent all rows again.
+        cursor = Some(Cursor::new(&tables, added.as_ref(), true));
+    }
+    if cursor.as_ref().is_some_and(is_unfit) {
         let text = "this position is within an unfinished snapshot: resume it in JSON, with the same \
                     --tables and --snapshot-tables (tables= and snapshot_tables=)";
         return Err(Refused::new(StatusCode::CONFLICT, Code::FEED_SNAPSHOT, text));
@@ -74,6 +84,7 @@ pub(crate) async fn begin(
     if has_new_filters && cursor.is_none() {
         request.check(parts, after).await?;
     }
+    request.check_topics(parts, after).await?;
     if let Some(name) = name {
         let is_token =
             |from: &String| wanted.start == Some(FeedStart::Position) && !Cut::is_meant(from);

@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::request::{Refused, Request, bad};
-use super::start::{Wanted, filters};
+use super::start::{Wanted, filters, shortened};
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -43,6 +43,11 @@ pub(crate) struct Asked {
     /// The consumer's filters change.
     #[serde(default)]
     change_filters: bool,
+    /// Where the reader delivers the changes. It cannot take rows back from there.
+    destination: Option<String>,
+    /// Refuse tables that cannot have a Kafka topic.
+    #[serde(default)]
+    topics: bool,
     /// Give MariaDB's UUID, INET4 and INET6 values as text. With `false`, they are base64.
     #[serde(default = "on")]
     convert_types: bool,
@@ -78,6 +83,8 @@ impl Asked {
             filters: filters(self.tables.as_deref(), self.exclude_columns.as_deref()),
             start,
             changes_filters: self.change_filters || self.snapshot_tables.is_some(),
+            destination: self.destination.clone().map(shortened),
+            changes_destination: self.change_filters,
             sql: matches!(self.format, Format::Sql),
         }
     }
@@ -98,6 +105,7 @@ impl Asked {
             column_types,
             describe_ddl,
             describe_tables,
+            topics: self.topics,
         };
         let sql = matches!(self.format, Format::Sql);
         if sql
@@ -114,13 +122,14 @@ impl Asked {
         if self.snapshot && self.from.is_some() {
             return Err(bad("pass either snapshot=true or from"));
         }
-        if sql && self.xa {
-            return Err(bad("xa needs format=json"));
+        let has_destination = self.destination.is_some();
+        if sql && (self.xa || has_destination || self.topics) {
+            return Err(bad("xa, destination and topics need format=json"));
         }
         let interval = self.progress_interval.as_deref().map(duration).transpose();
         let interval = interval.map_err(|why| bad(format!("progress_interval: {why}")))?;
         let marks = Marks::new(interval, self.xa);
-        let options = Options { tables, added, sql, shape };
+        let options = Options { tables, added, sql, shape, has_destination };
         Ok(Request { options, without_triggers, report_statements, allow_missing, marks })
     }
 }

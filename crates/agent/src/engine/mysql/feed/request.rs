@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use plimsoll_mysql_backend::feed::snapshot::{CatchUp, Options};
 use plimsoll_mysql_backend::feed::sql::SqlEncoder;
-use plimsoll_mysql_backend::feed::{Content, Encoder, Feed, Filters, Language, Marks};
+use plimsoll_mysql_backend::feed::{Content, Encoder, Feed, Filters, Language, Marks, topics};
 use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::Code;
 use plimsoll_node::http::refuse;
@@ -40,6 +40,24 @@ impl Request {
             Filters { tables, excluded, definitions: &definitions }.refusal()
         });
         checking.await.map_err(|_| broken_off())?.map_or(Ok(()), |why| Err(unmatched(why)))
+    }
+
+    /// Refuses the tables that cannot have a Kafka topic after the record `after`, if the reader has asked for that.
+    pub async fn check_topics(
+        &self,
+        parts: &MysqlParts,
+        after: Option<Lsn>,
+    ) -> Result<(), Refused> {
+        if !self.options.shape.topics {
+            return Ok(());
+        }
+        let (tables, definitions) = (self.options.tables.clone(), definitions::for_feed(parts));
+        let checking = tokio::task::spawn_blocking(move || {
+            after.into_iter().for_each(|position| definitions.advance(position));
+            topics::check(&tables, &definitions)
+        });
+        let checked = checking.await.map_err(|_| broken_off())?;
+        checked.map_err(|why| Refused::new(StatusCode::CONFLICT, why.code, why.text))
     }
 
     /// The changes after the record `after`.

@@ -68,7 +68,12 @@ pub(super) async fn begin(
     }
     let rows = Box::pin(prepare(parts, &request, &start, permit)).await?;
     if let Start::New { consumer: Some((name, subscription)), .. } = start {
-        hold_log(parts, name, subscription, rows.lsn).await?;
+        hold_log(parts, name.clone(), subscription, rows.lsn).await?;
+        // A destination keeps the rows of an interrupted snapshot, so it needs the changes since then.
+        if let Some(token) = rows.lines.first_token().filter(|_| request.options.has_destination) {
+            let ask = ConsumerAsk::Acknowledge { name, lsn: rows.lsn, token };
+            parts.link.consumer(ask).await.map_err(no_answer)?;
+        }
     }
     let (sender, chunks) = mpsc::channel(1);
     let (parts, is_resumable) = (parts.clone(), rows.is_resumable);
@@ -147,6 +152,9 @@ async fn prepare(
         if after.is_none() {
             request.check(parts, Some(lsn)).await?;
         }
+    }
+    if after.is_none() {
+        request.check_topics(parts, Some(lsn)).await?;
     }
     let (log, definitions) = (parts.log.reader().clone(), definitions::for_feed(parts));
     let (own, resumed) = (options.clone(), after.zip(cursor.clone()));

@@ -14,6 +14,10 @@ pub(super) struct Wanted {
     pub start: Option<FeedStart>,
     /// The request says that the consumer's filters change.
     pub changes_filters: bool,
+    /// From [`shortened`].
+    pub destination: Option<String>,
+    /// The request says that it may be another one.
+    pub changes_destination: bool,
     pub sql: bool,
 }
 
@@ -36,7 +40,11 @@ pub(super) fn filters(tables: Option<&str>, exclude_columns: Option<&str>) -> St
         Some(format!("{name} {}", entries.join(",")))
     };
     let options = [("--tables", tables), ("--exclude-columns", exclude_columns)];
-    let text = options.into_iter().filter_map(option).collect::<Vec<_>>().join(" ");
+    shortened(options.into_iter().filter_map(option).collect::<Vec<_>>().join(" "))
+}
+
+/// A text that is stored with a consumer.
+pub(super) fn shortened(text: String) -> String {
     if text.len() <= FILTERS_MAX {
         return text;
     }
@@ -51,10 +59,25 @@ pub(super) fn decide(
 ) -> Result<(Begin, Subscription), String> {
     let stored = known.and_then(|known| known.subscription.as_ref());
     let start = stored.map(|stored| stored.start).or(wanted.start).unwrap_or(FeedStart::Position);
-    let subscription = Subscription { filters: wanted.filters.clone(), start };
+    let subscription = Subscription {
+        filters: wanted.filters.clone(),
+        start,
+        destination: wanted.destination.clone(),
+    };
     let anew =
         if wanted.start == Some(FeedStart::Snapshot) { Begin::Snapshot } else { Begin::From };
     let Some(known) = known else { return Ok((anew, subscription)) };
+    if let Some(Subscription { destination, .. }) = stored
+        && *destination != wanted.destination
+        && !wanted.changes_destination
+    {
+        let destination = destination.as_deref().unwrap_or("a reader without --to");
+        return Err(format!(
+            "the position of consumer {} belongs to {destination}, and this run would take changes away from it. To \
+             move that feed to another destination or address, pass --change-filters (change_filters=true)",
+            known.name
+        ));
+    }
     if let Some(Subscription { filters, .. }) = stored
         && *filters != wanted.filters
         && !wanted.changes_filters
@@ -106,12 +129,23 @@ mod tests {
             token: Some(token.to_owned()),
             delivered: None,
             since: 0,
-            subscription: start.map(|start| Subscription { filters: "a".to_owned(), start }),
+            subscription: start.map(|start| subscription("a", start)),
         }
     }
 
+    fn subscription(filters: &str, start: FeedStart) -> Subscription {
+        Subscription { filters: filters.to_owned(), start, destination: None }
+    }
+
     fn wanted(filters: &str, start: Option<FeedStart>) -> Wanted {
-        Wanted { filters: filters.to_owned(), start, changes_filters: false, sql: false }
+        Wanted {
+            filters: filters.to_owned(),
+            start,
+            changes_filters: false,
+            destination: None,
+            changes_destination: false,
+            sql: false,
+        }
     }
 
     fn begin(known: &Consumer, wanted: &Wanted) -> Option<Begin> {
@@ -136,7 +170,22 @@ mod tests {
     fn filters_change_on_request_and_the_start_is_kept() {
         let changed = Wanted { changes_filters: true, ..wanted("b", Some(Position)) };
         let (_, stored) = decide(Some(&consumer(Some(Snapshot), "token")), &changed).unwrap();
-        assert_eq!(stored, Subscription { filters: "b".to_owned(), start: Snapshot });
+        assert_eq!(stored, subscription("b", Snapshot));
+    }
+
+    #[test]
+    fn a_position_goes_to_another_destination_only_on_request() {
+        let all = [None, Some("one"), Some("other")].map(|it| it.map(str::to_owned));
+        for (first, second) in all.iter().flat_map(|one| all.iter().map(move |other| (one, other)))
+        {
+            let mut known = consumer(Some(Latest), "token");
+            known.subscription.as_mut().unwrap().destination = first.clone();
+            let mut wanted =
+                Wanted { destination: second.clone(), changes_filters: true, ..wanted("a", None) };
+            assert_eq!(begin(&known, &wanted).is_some(), first == second, "{first:?} {second:?}");
+            wanted.changes_destination = true;
+            assert_eq!(decide(Some(&known), &wanted).unwrap().1.destination, *second);
+        }
     }
 
     #[test]
@@ -149,10 +198,7 @@ mod tests {
     fn a_consumer_of_an_earlier_release_resumes_with_its_command() {
         for start in [Snapshot, Earliest, Latest] {
             let decided = decide(Some(&consumer(None, "token")), &wanted("b", Some(start)));
-            assert_eq!(
-                decided,
-                Ok((Begin::Resume, Subscription { filters: "b".to_owned(), start }))
-            );
+            assert_eq!(decided, Ok((Begin::Resume, subscription("b", start))));
         }
     }
 
