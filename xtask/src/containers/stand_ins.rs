@@ -13,14 +13,16 @@ use crate::{cargo, debootstrap};
 /// The root file system of `debian:bookworm-slim`, and the script that completes it.
 const SLIM: (&str, &str) = (
     "slim",
-    "apt-get clean; rm -rf /var/lib/apt/lists/* /usr/share/man/* /usr/share/locale/* /etc/hostname",
+    // The Dockerfile would install these, but Podman has no network.
+    "apt-get update; apt-get install -y --no-install-recommends ca-certificates libssl3
+    apt-get clean; rm -rf /var/lib/apt/lists/* /usr/share/man/* /usr/share/locale/* /etc/hostname",
 );
 /// The same for the other images.
 const FULL: (&str, &str) = (
     "full",
     r"printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d; chmod 755 /usr/sbin/policy-rc.d
     apt-get update
-    apt-get install -y --no-install-recommends mariadb-server postgresql gcc libc6-dev
+    apt-get install -y --no-install-recommends mariadb-server postgresql gcc g++ libc6-dev make pkg-config libssl-dev
     apt-get clean
     rm -rf /var/lib/mysql/* /var/lib/postgresql/* /etc/mysql/mariadb.conf.d/*",
 );

@@ -31,7 +31,11 @@ pub(super) fn of_dependencies() -> Result<String> {
         }
         list += &format!("{name} {version}: {}\n", field("license"));
         let directory = Path::new(field("manifest_path")).parent().context("no manifest path")?;
-        for text in license_files(directory)? {
+        let mut own = license_files(directory)?;
+        if name == "rdkafka-sys" {
+            own.extend(license_files(&directory.join("librdkafka"))?);
+        }
+        for text in own {
             texts.entry(text).or_default().insert(name);
         }
     }

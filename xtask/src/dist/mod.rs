@@ -106,7 +106,9 @@ fn with_staged_files<T>(
     pack: impl FnOnce(&Path, &str, &str) -> Result<T>,
 ) -> Result<T> {
     if has_dpkg() {
-        servers::install_packages(&["gcc", "libc6-dev", "binutils", "dpkg-dev"])?;
+        servers::install_packages(
+            &[&servers::BUILD_PACKAGES[..], &["binutils", "dpkg-dev"]].concat(),
+        )?;
     }
     let binary = match binary {
         Some(binary) => std::path::absolute(binary)?,

@@ -8,14 +8,16 @@ use anyhow::{Context, Result, ensure};
 
 use crate::shell::{output_of, run_quietly};
 
-/// Three drivers, a binlog reader, and a fuzzer for the router's HTTP API.
-const PYTHON: [&str; 6] = [
+/// Three drivers, a binlog reader, a fuzzer for the router's HTTP API, and the readers of `tail --to`.
+const PYTHON: [&str; 8] = [
     "PyMySQL==1.*",
     "mysql-connector-python==9.*",
     "mysqlclient==2.*",
     "cryptography",
     "mysql-replication==1.0.*",
     "schemathesis==4.*",
+    "kafka-python==3.*",
+    "standardwebhooks==1.*",
 ];
 /// The mapper that ships tests for servers, and what it needs for them.
 const ORM: [&str; 4] = ["SQLAlchemy==2.0.*", "PyMySQL==1.*", "cryptography", "pytest==9.*"];

@@ -75,10 +75,9 @@ enum Distribution {
     Ubuntu,
 }
 
-/// What the build needs: a C compiler for zstd and ring.
-const BUILD_PACKAGES: [&str; 2] = ["gcc", "libc6-dev"];
-/// What the tests' build needs besides: OpenSSL for the test oracle mysql_cdc.
-const TEST_BUILD_PACKAGES: [&str; 2] = ["pkg-config", "libssl-dev"];
+/// What the build needs: a C compiler for zstd and ring, and the rest for librdkafka, whose configure script wants C++.
+pub const BUILD_PACKAGES: [&str; 6] =
+    ["gcc", "g++", "libc6-dev", "make", "pkg-config", "libssl-dev"];
 
 /// The distribution's version: 15 on Debian 12.
 const POSTGRESQL: &str = "postgresql";
@@ -126,7 +125,7 @@ pub enum Mysql {
 /// What could not be done, with the way out.
 pub fn install(mysql: Mysql) -> Result<()> {
     let distribution = Distribution::of_this_machine()?;
-    let mut wanted = [PACKAGES, &BUILD_PACKAGES, &TEST_BUILD_PACKAGES].concat();
+    let mut wanted = [PACKAGES, &BUILD_PACKAGES].concat();
     if mysql == Mysql::NotNow {
         return install_packages(&wanted);
     }
@@ -180,12 +179,8 @@ pub fn install_for_test_build(servers_next: bool) -> Result<()> {
         return Ok(());
     }
     install_packages(
-        &[
-            &BUILD_PACKAGES[..],
-            &TEST_BUILD_PACKAGES,
-            &["python3", "python3-venv", "libzstd1", "xz-utils", "shellcheck"],
-        ]
-        .concat(),
+        &[&BUILD_PACKAGES[..], &["python3", "python3-venv", "libzstd1", "xz-utils", "shellcheck"]]
+            .concat(),
     )
 }
 
