@@ -11,6 +11,7 @@ use crate::wall_clock::Time;
 pub(super) enum Origin {
     Alarms,
     Feed,
+    Destination,
 }
 
 /// Clones share everything.

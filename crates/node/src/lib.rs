@@ -19,7 +19,7 @@ pub mod config;
 pub mod lag;
 pub mod metrics;
 pub mod server_tls;
-mod text_file;
+pub mod text_file;
 pub mod token;
 pub mod token_list;
 pub mod cut;

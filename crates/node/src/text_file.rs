@@ -11,7 +11,7 @@ pub(crate) const BOM: char = '\u{feff}';
 const BYTES_MAX: u64 = 16 << 20;
 
 /// The file's text. A UTF-8 BOM is kept, because it may be part of a secret that is in use.
-pub(crate) fn read(path: &Path) -> io::Result<String> {
+pub fn read(path: &Path) -> io::Result<String> {
     String::from_utf8(read_bytes(path)?)
         .map_err(|_| invalid("the file is not valid UTF-8; save it as UTF-8 text"))
 }

@@ -1,4 +1,4 @@
-//! `plimsoll tail`: the change feed on standard output.
+//! `plimsoll tail`: the change feed on standard output, or at a `destination`.
 //!
 //! The `follower` reads the lines of `schemas/change.md` from `agents`, and gives them to a `sink`: the `printer`, or the
 //! `inlet` of a merge. The `acknowledger` stores a position once `delivery` allows it, or `undelivered` has saved its lines.
@@ -10,6 +10,7 @@ mod agents;
 mod cluster_threads;
 mod debezium;
 mod delivery;
+mod destination;
 mod follower;
 mod from;
 mod full_disk;
@@ -19,6 +20,7 @@ mod merge;
 mod merged;
 mod message;
 mod message_lines;
+mod output;
 mod printer;
 mod script;
 mod sink;
@@ -46,6 +48,8 @@ use crate::http::Credentials;
 use crate::setup::table_filter;
 use crate::verify::TableName;
 use agents::Agent;
+use destination::Destination;
+use output::Output;
 use printer::Printer;
 use script::{PositionRow, Script};
 
@@ -114,10 +118,13 @@ pub struct Args {
     /// a snapshot if there is one, and the position is stored. The position of a pipe still trails.
     #[arg(long, value_enum, value_name = "WHEN", conflicts_with = "clusters")]
     until: Option<embedded::Until>,
+    #[command(flatten)]
+    destination: destination::Options,
     /// Output format.
     #[arg(long, value_enum, default_value = "json")]
     format: Format,
     /// With --format debezium: Debezium's `topic.prefix`, which begins each topic and is `source.name`.
+    /// With --to kafka://, the URL has it instead.
     #[arg(long, value_name = "NAME", default_value = "plimsoll", value_parser = topic_prefix)]
     topic_prefix: String,
     /// With --format sql: a table on the target, created if needed, in which each transaction also
@@ -167,6 +174,12 @@ struct Content {
     /// For Debezium's format.
     #[arg(skip)]
     describe_tables: bool,
+    /// With --to: what the position belongs to.
+    #[arg(skip)]
+    destination: Option<String>,
+    /// For Kafka.
+    #[arg(skip)]
+    topics: bool,
     /// Continue past DML that the source logged in statement format, instead of stopping there. In
     /// JSON it is a line with the op `statement`. In SQL it is a comment and a warning, and is not
     /// applied.
@@ -192,6 +205,7 @@ impl Content {
             ("column_types", self.column_types),
             ("describe_ddl", self.describe_ddl),
             ("describe_tables", self.describe_tables),
+            ("topics", self.topics),
             ("report_statements", self.report_statements),
         ];
         switches.into_iter().filter(|(_, on)| *on).for_each(|(name, _)| add(name, "true"));
@@ -199,6 +213,7 @@ impl Content {
             add("convert_charsets", &self.conversions.convert_charsets.to_string());
             add("convert_types", &self.conversions.convert_types.to_string());
         }
+        self.destination.iter().for_each(|destination| add("destination", destination));
         for (name, list) in [("tables", &self.tables), ("exclude_columns", &self.exclude_columns)] {
             list.iter().for_each(|list| add(name, list));
         }
@@ -216,7 +231,7 @@ enum Format {
 }
 
 fn topic_prefix(text: &str) -> Result<String, &'static str> {
-    let is_valid = !text.is_empty() && text.chars().all(debezium::is_topic_character);
+    let is_valid = !text.is_empty() && text.chars().all(crate::feed::topics::is_legal);
     is_valid.then(|| text.to_owned()).ok_or("use letters, digits, `.`, `_` and `-`")
 }
 
@@ -232,6 +247,22 @@ fn for_debezium(args: &mut Args) -> anyhow::Result<()> {
     }
     args.content.describe_tables = true;
     Ok(())
+}
+
+/// Opens the destination of `--to`, and asks the feed for what it needs.
+fn open_destination(args: &mut Args) -> anyhow::Result<Option<Destination>> {
+    let prefix = matches!(args.format, Format::Debezium).then_some(&*args.topic_prefix);
+    let Some(target) = args.destination.target(prefix)? else { return Ok(None) };
+    if matches!(args.format, Format::Sql) {
+        return Err(usage("--to is for --format json or debezium"));
+    }
+    if args.source.is_none() && args.consumer.is_none() {
+        return Err(usage(
+            "in a cluster, --to needs --consumer NAME, under which the position is stored",
+        ));
+    }
+    (args.content.destination, args.content.topics) = (Some(target.identity()), target.is_kafka());
+    target.open(args.embedded.progress.clone()).map(Some)
 }
 
 fn consumer(text: &str) -> Result<ConsumerName, String> {
@@ -275,18 +306,22 @@ fn follow(mut args: Args) -> anyhow::Result<ExitCode> {
             Some(Script::new(place.map(|(table, consumer)| PositionRow::new(table, consumer))))
         }
     };
+    let destination = open_destination(&mut args)?;
     if let Some(url) = args.source.take() {
-        return source::run(&url, args, script);
+        return source::run(&url, args, script, destination);
     }
     let discovery = Discovery::new(&args.credentials, "--agent", &args.agent)?;
     let client = discovery.client(WITHIN)?;
     if args.agent.is_empty() {
         args.agent = find_agents(discovery)?;
     }
-    let (agents, printer) =
-        (Agent::remote(client, &args.agent), Printer::new(script, &args, None)?);
+    let output = match destination {
+        Some(destination) => Output::Destination(Box::new(destination)),
+        None => Output::Printer(Box::new(Printer::new(script, &args, None)?)),
+    };
+    let agents = Agent::remote(client, &args.agent);
     trailing::report(agents.clone(), &args, args.embedded.progress.clone())?;
-    follower::run(agents, args, printer, String::new()).map(|()| ExitCode::SUCCESS)
+    output.follow(agents, args).map(|()| ExitCode::SUCCESS)
 }
 
 /// The configuration file's own agent, then the other members.

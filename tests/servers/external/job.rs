@@ -19,6 +19,8 @@ use crate::support::{Context, Result, Signal, ensure, wait};
 
 pub struct Job {
     pub arguments: Vec<String>,
+    /// Further variables for the next runs.
+    pub environment: Vec<(&'static str, String)>,
     home: TempDir,
     /// The size of a tmpfs that each run gets for its state.
     disk: Option<&'static str>,
@@ -70,7 +72,8 @@ impl Job {
         pipe: Option<PipeWriter>,
     ) -> Result<Job> {
         let arguments = line.split_whitespace().map(str::to_owned).collect();
-        let mut job = Job { arguments, home, disk, pipe, runs: 0, process: None };
+        let mut job =
+            Job { arguments, environment: Vec::new(), home, disk, pipe, runs: 0, process: None };
         job.start()?;
         Ok(job)
     }
@@ -88,6 +91,7 @@ impl Job {
         command.args(&self.arguments).env_clear().env("HOME", self.home.path());
         command.envs([("PLIMSOLL_PASSWORD", PASSWORD), ("PGPASSWORD", Standalone::PASSWORD)]);
         command.envs(std::env::var_os("PLIMSOLL_LOG").map(|filter| ("PLIMSOLL_LOG", filter)));
+        command.envs(self.environment.iter().cloned());
         let out = File::options().create(true).append(true).open(self.file("out", self.runs))?;
         command.stdin(Stdio::null()).stdout(self.pipe.take().map_or(Stdio::from(out), Stdio::from));
         command.stderr(File::create(self.file("err", self.runs))?);

@@ -5,6 +5,7 @@ mod commands;
 mod computed;
 mod cutover;
 mod debezium;
+mod destinations;
 mod labels;
 mod failovers;
 mod from;

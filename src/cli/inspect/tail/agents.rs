@@ -16,6 +16,7 @@ use crate::explain::Coded;
 use crate::http::Client;
 
 const READ_BYTES: usize = 128 << 10;
+const TICK: Duration = Duration::from_millis(100);
 /// After this, another agent is asked.
 const ACK_WITHIN: Duration = Duration::from_secs(5);
 
@@ -63,7 +64,7 @@ impl From<FeedRefused> for End {
 }
 
 /// The bytes of a feed, as they arrive.
-pub(super) type Chunks = Box<dyn Iterator<Item = io::Result<Bytes>>>;
+pub(super) type Chunks = Box<dyn Iterator<Item = io::Result<Bytes>> + Send>;
 
 #[derive(Clone)]
 pub(super) enum Agent {
@@ -141,6 +142,16 @@ impl Agent {
             Err(error) => Err(End::Lost(causes(&error))),
         }
     }
+}
+
+/// The same bytes, with an empty chunk whenever none has come for a moment.
+pub(super) fn with_ticks(mut chunks: Chunks) -> io::Result<Chunks> {
+    let (sender, received) = sync_channel(1);
+    std::thread::Builder::new().spawn(move || chunks.all(|chunk| sender.send(chunk).is_ok()))?;
+    Ok(Box::new(std::iter::from_fn(move || match received.recv_timeout(TICK) {
+        Err(RecvTimeoutError::Timeout) => Some(Ok(Bytes::new())),
+        chunk => chunk.ok(),
+    })))
 }
 
 /// Reads on another thread, because the HTTP client has no timeout for a single read. That thread ends when the

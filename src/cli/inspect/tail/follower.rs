@@ -12,9 +12,9 @@ use plimsoll_mysql_backend::feed::binlog_start::BinlogStart;
 use plimsoll_node::cut::Cut;
 
 use super::acknowledger::Acknowledger;
-use super::agents::{Agent, End};
+use super::agents::{Agent, End, with_ticks};
 use super::head::{Head, Warning, is_checkpoint};
-use super::sink::Sink;
+use super::sink::{Backlog, Sink};
 use super::until::{self, Goal};
 use super::{Args, Format};
 use crate::cli::progress::Origin;
@@ -65,14 +65,18 @@ pub(super) fn run(
             error.downcast::<Coded>().map_or_else(anyhow::Error::new, Into::into)
         };
         let end = tail.follow(agent).map_err(coded)?;
-        tail.flush()?;
+        tail.flush().map_err(coded)?;
         match end {
-            End::CaughtUp => return Ok(tail.finish()?),
+            End::CaughtUp => return tail.finish().map_err(coded),
             End::Refused(why) if why.code == Code::CONSUMER && tail.args.from_if_new.is_some() => {
                 tail.args.from = tail.args.from_if_new.take();
                 continue;
             }
             End::Refused(why) => {
+                // Its remedy may be to continue after this transaction.
+                if tail.sink.confirms_later() {
+                    tail.finish().map_err(coded)?;
+                }
                 tail.sink.interrupted(&why.text)?;
                 return Err(why.into());
             }
@@ -142,6 +146,7 @@ impl<S: Sink> Tail<S> {
             agent.open(&self.path(), if may_pause { Duration::MAX } else { self.read_timeout });
         self.is_new = false;
         let chunks = match opened {
+            Ok(chunks) if self.sink.confirms_later() => with_ticks(chunks)?,
             Ok(chunks) => chunks,
             Err(end) => return Ok(end),
         };
@@ -168,6 +173,11 @@ impl<S: Sink> Tail<S> {
                 return Ok(end);
             }
             self.flush()?;
+            if self.sink.backlog() == Backlog::Stalled {
+                return Ok(End::Lost(
+                    "the snapshot is closed while the destination confirms nothing".to_owned(),
+                ));
+            }
         }
         match unfinished {
             Unfinished::Held(_) => Ok(End::Lost("the feed has ended".to_owned())),
@@ -275,7 +285,9 @@ impl<S: Sink> Tail<S> {
 
     fn flush(&mut self) -> io::Result<()> {
         let delivered = self.sink.flush()?;
-        self.args.flushed.store(self.reached.unwrap_or(0), Ordering::Relaxed);
+        if self.sink.backlog() == Backlog::None {
+            self.args.flushed.store(self.reached.unwrap_or(0), Ordering::Relaxed);
+        }
         self.publish(delivered.as_ref());
         let acknowledger = self.acknowledger.as_mut().filter(|_| self.whole.is_some());
         acknowledger.map_or(Ok(()), |acknowledger| acknowledger.report(delivered))

@@ -6,6 +6,8 @@ use plimsoll_agent::OwnFeeds;
 use plimsoll_coordinator::MemberStatus;
 
 use super::Args;
+use super::destination::Destination;
+use super::output::Output;
 use super::printer::Printer;
 use super::script::Script;
 use super::undelivered::Undelivered;
@@ -13,6 +15,7 @@ use crate::cluster::ConsumerName;
 use crate::explain::Code;
 use crate::terminal::output::note;
 
+#[derive(Default)]
 pub(super) struct FullDisk {
     /// With the consumer whose position it moves.
     undelivered: Option<(Undelivered, ConsumerName)>,
@@ -22,12 +25,16 @@ pub(super) struct FullDisk {
 }
 
 impl FullDisk {
-    /// Also returns the printer, which begins with the lines that an earlier run has saved.
+    /// Also returns the output. A printer begins with the lines that an earlier run has saved.
     pub fn new(
         state: &Path,
         args: &mut Args,
         script: Option<Script>,
-    ) -> anyhow::Result<(FullDisk, Printer)> {
+        destination: Option<Destination>,
+    ) -> anyhow::Result<(FullDisk, Output)> {
+        if let Some(destination) = destination {
+            return Ok((FullDisk::default(), Output::Destination(Box::new(destination))));
+        }
         let advice = match (&script, &args.consumer) {
             (Some(_), Some(_)) => Some(
                 "only the target knows what it has applied, so the log is kept from where this run began. To free it, \
@@ -50,7 +57,10 @@ impl FullDisk {
         let undelivered = path.map(|path| Undelivered::open(path, from, excluded)).transpose()?;
         let printer = Printer::new(script, args, undelivered.clone())?;
         let undelivered = undelivered.zip(consumer).filter(|_| !args.no_ack);
-        Ok((FullDisk { undelivered, advice, has_failed: false }, printer))
+        Ok((
+            FullDisk { undelivered, advice, has_failed: false },
+            Output::Printer(Box::new(printer)),
+        ))
     }
 
     pub fn watch(&mut self, source: &MemberStatus, feeds: Option<&OwnFeeds>) {

@@ -63,8 +63,7 @@ impl<'a> Head<'a> {
     /// The whole lines at the start of `rest` that continue the transaction of `line`, which has this head, and the
     /// head of the last of them. The others need no parsing: they end nothing, and have no warnings.
     pub fn further<'b>(&self, line: &[u8], rest: &'b [u8]) -> Option<(Head<'b>, &'b [u8])> {
-        let is_row = matches!(self.op, Some("insert" | "update" | "delete"));
-        let index = (is_row && !self.last).then(|| INDEX.find(line))??;
+        let index = (self.is_row() && !self.last).then(|| INDEX.find(line))??;
         let opening = &line[..index + INDEX.needle().len()];
         let (mut last, mut end) = (0, 0);
         for next in memchr::memchr_iter(b'\n', rest).map(|at| at + 1) {
@@ -74,6 +73,10 @@ impl<'a> Head<'a> {
             (last, end) = (end, next);
         }
         Some((Head::of_start(&rest[last..end])?, &rest[..end]))
+    }
+
+    pub fn is_row(&self) -> bool {
+        matches!(self.op, Some("insert" | "update" | "delete"))
     }
 
     pub fn is_progress(&self) -> bool {

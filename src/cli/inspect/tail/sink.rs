@@ -1,9 +1,18 @@
-//! Where the lines of a feed go: standard output as JSON or SQL, or a merge with other feeds.
+//! Where the lines of a feed go: standard output as JSON or SQL, a destination, or a merge with other feeds.
 
 use std::io;
 
 use super::head::Head;
 use crate::explain::Coded;
+
+/// The lines that a sink has taken, and that are not confirmed.
+#[derive(PartialEq, Eq)]
+pub(super) enum Backlog {
+    None,
+    Unconfirmed,
+    /// Close the feed. The next `flush` waits until the sink takes more.
+    Stalled,
+}
 
 /// The follower gives it each line once, and stores only the positions that `flush` returns.
 pub(super) trait Sink {
@@ -11,6 +20,16 @@ pub(super) trait Sink {
     /// Only a line's last piece has `last`.
     fn takes_parts(&self) -> bool {
         false
+    }
+
+    /// Whether lines are confirmed in the background. `flush` is then also called while the feed is quiet.
+    fn confirms_later(&self) -> bool {
+        false
+    }
+
+    /// After `flush`.
+    fn backlog(&self) -> Backlog {
+        Backlog::None
     }
 
     /// An agent has accepted the feed's options.

@@ -11,9 +11,10 @@ use plimsoll_node::token::Token;
 use wal::{LogReader, Lsn};
 
 use super::agents::Agent;
+use super::destination::Destination;
 use super::full_disk::FullDisk;
 use super::script::Script;
-use super::{Args, WITHIN, follower, from, stdout};
+use super::{Args, WITHIN, from, stdout};
 use crate::cli::embedded::{Embedded, final_alarm};
 use crate::client::agents::Agents;
 use crate::client::api::CoordinatorAddress;
@@ -95,7 +96,12 @@ fn check_output(open_at: &mut Instant) -> std::io::Result<()> {
     Ok(())
 }
 
-pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::Result<ExitCode> {
+pub(super) fn run(
+    url: &str,
+    mut args: Args,
+    script: Option<Script>,
+    destination: Option<Destination>,
+) -> anyhow::Result<ExitCode> {
     let url = ExternalUrl::parse(url).map_err(|why| Usage(format!("--source: {why}")))?;
     let is_narrowed = url
         .bound(args.content.tables.iter_mut().chain(&mut args.snapshot_tables))
@@ -119,10 +125,11 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
     let (flushed, options) = (args.flushed.clone(), args.embedded.clone());
     let past_gap = format!("delete {}, and pass --snapshot", state.path.display());
     let (log, waits_until) = (state.log_dir(), Instant::now() + DEFINITIONS_WAIT);
-    let (mut full_disk, printer) = FullDisk::new(&state.path, &mut args, script)?;
-    let (mut feed, mut open_at) = (Some((printer, args)), Instant::now());
+    let mut open_at = destination.is_none().then(Instant::now);
+    let (mut full_disk, output) = FullDisk::new(&state.path, &mut args, script, destination)?;
+    let mut feed = Some((output, args));
     Embedded::start(state, config, past_gap)?.with_metrics(&options)?.watch(|cluster, status| {
-        check_output(&mut open_at)?;
+        open_at.iter_mut().try_for_each(check_output)?;
         let Some(member) = status.members.first().filter(|member| member.live) else {
             return Ok(());
         };
@@ -138,7 +145,7 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
             }
         }
         if let Some(feeds) = cluster.feeds.get().cloned()
-            && let Some((printer, args)) = feed.take_if(|_| is_ready)
+            && let Some((output, args)) = feed.take_if(|_| is_ready)
         {
             note(format!(
                 "{verb} {}; the state is in {}",
@@ -148,7 +155,7 @@ pub(super) fn run(url: &str, mut args: Args, script: Option<Script>) -> anyhow::
             let end = cluster.end.clone();
             let path = cluster.state.path.clone();
             let follow = move || {
-                let ended = follower::run(vec![Agent::Own(Box::new(feeds))], args, printer, String::new());
+                let ended = output.follow(vec![Agent::Own(Box::new(feeds))], args);
                 end.send(ended.map_err(|error| with_state_dir(error, &path)))
             };
             std::thread::Builder::new().spawn(follow).context("cannot start a thread")?;

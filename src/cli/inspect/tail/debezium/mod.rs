@@ -29,8 +29,6 @@ use value::{Place, integer};
 const TABLES_MAX: usize = 8192;
 /// What a value may have more than its line.
 const ENVELOPE_BYTES: usize = 256;
-/// Kafka's limit.
-const TOPIC_BYTES_MAX: usize = 249;
 
 static BEFORE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"},\"before\":"));
 
@@ -144,14 +142,7 @@ fn times(micros: i64, out: &mut Vec<u8>) {
     }
 }
 
-/// Whether Kafka allows it in a topic's name.
-pub(super) fn is_topic_character(character: char) -> bool {
-    character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | '-')
-}
-
 /// The topic that Debezium gives the message's table.
 pub(super) fn topic(prefix: &str, message: &Message) -> String {
-    let all = [prefix, ".", &message.database, ".", &message.table].into_iter();
-    let allowed = |character| if is_topic_character(character) { character } else { '_' };
-    all.flat_map(str::chars).map(allowed).take(TOPIC_BYTES_MAX).collect()
+    crate::feed::topics::name(prefix, &message.database, &message.table)
 }

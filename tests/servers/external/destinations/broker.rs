@@ -1,0 +1,75 @@
+//! A mock cluster of Kafka, and a reader of its topics.
+
+use rdkafka::mocking::MockCluster;
+use rdkafka::producer::DefaultProducerContext;
+use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
+use serde_json::Value;
+
+use super::copy::{Rows, text};
+use super::python::Script;
+use crate::support::environment::server_directory;
+use crate::support::{Context, Result, ensure};
+
+/// Their ids begin with 1.
+pub const BROKERS: i32 = 2;
+pub const PARTITIONS: i32 = 3;
+
+pub struct Kafka {
+    reader: Script,
+    pub cluster: MockCluster<'static, DefaultProducerContext>,
+}
+
+pub fn topic(table: &str) -> String {
+    format!("cdc.shop.{table}")
+}
+
+impl Kafka {
+    /// With a topic for each of these tables. Every broker leads a partition of each.
+    pub fn start(tables: &[&str]) -> Result<Kafka> {
+        let cluster = MockCluster::new(BROKERS)?;
+        let mut arguments = vec![cluster.bootstrap_servers(), PARTITIONS.to_string()];
+        for topic in tables.iter().copied().map(topic) {
+            cluster.create_topic(&topic, PARTITIONS, BROKERS)?;
+            for partition in 0..PARTITIONS {
+                cluster.partition_leader(&topic, partition, Some(1 + partition % BROKERS))?;
+            }
+            arguments.push(topic);
+        }
+        Ok(Kafka {
+            reader: Script::start(server_directory()?, include_str!("topics.py"), &arguments)?,
+            cluster,
+        })
+    }
+
+    pub fn url(&self) -> String {
+        format!("kafka://{}/cdc", self.cluster.bootstrap_servers())
+    }
+
+    /// The answers to the next requests with messages.
+    pub fn answer(&self, errors: &[RDKafkaRespErr]) {
+        self.cluster.request_errors(RDKafkaApiKey::Produce, errors);
+    }
+
+    /// Fails unless each one with a key is in the partition that Java's client chooses.
+    pub fn messages(&self, table: &str) -> Result<Vec<Value>> {
+        let (mut all, topic) = (self.reader.lines()?, topic(table));
+        all.retain(|message| message["topic"] == *topic);
+        let misplaced =
+            all.iter().find(|it| !it["key"].is_null() && it["partition"] != it["java_partition"]);
+        ensure!(misplaced.is_none(), "{misplaced:?}");
+        Ok(all)
+    }
+
+    /// What compaction leaves. Only a tombstone removes a key.
+    pub fn compacted(&self, table: &str) -> Result<Rows> {
+        let mut rows = Rows::new();
+        for message in self.messages(table)? {
+            let key = message["key"].as_str().context("no key")?.to_owned();
+            match &message["value"] {
+                Value::Null => rows.remove(&key),
+                value => rows.insert(key, text(&value["after"])),
+            };
+        }
+        Ok(rows)
+    }
+}

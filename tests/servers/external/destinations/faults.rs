@@ -1,0 +1,236 @@
+//! Transfers while `tail` is killed, and its destination, source or agent fails.
+
+use std::time::Duration;
+
+use rdkafka::types::RDKafkaRespErr as Error;
+
+use super::super::job::Job;
+use super::super::server::{Kind, Server};
+use super::broker::{BROKERS, Kafka, PARTITIONS, topic};
+use super::copy::{becomes, query};
+use super::receiver::Receiver;
+use crate::support::operator::{self, SOON};
+use crate::support::playground;
+use crate::support::random::{Choices, Deck};
+use crate::support::{
+    Flavor, Playground, Result, Signal, TEST_MAX, ensure, environment, in_turn, sql, wait,
+};
+
+/// A snapshot can continue only within the first. The second is read again from its start.
+const TABLES: [&str; 2] = ["account", "named"];
+const ACCOUNTS: u64 = 40;
+const CREATE: &str = "CREATE DATABASE shop; CREATE TABLE shop.account (id INT PRIMARY KEY, v INT); \
+    CREATE TABLE shop.named (id VARCHAR(20) PRIMARY KEY, v INT); \
+    INSERT INTO shop.account SELECT seq, 100 FROM shop.seq_0_to_39; \
+    INSERT INTO shop.named SELECT seq, 100 FROM shop.seq_0_to_39";
+
+#[derive(Debug, Clone, Copy)]
+enum Fault {
+    Kill,
+    /// The destinations are down, and `tail` is killed with messages in flight.
+    DownAndKill,
+    Down,
+    Errors,
+    LeaderMoves,
+    SourceRestarts,
+}
+
+#[test]
+fn copies_equal_select_after_faults() {
+    let seed = environment::number("PLIMSOLL_TEST_SEED").unwrap_or(1);
+    in_turn("mariadb", TEST_MAX, Box::pin(run(Choices::from_seed(seed), 6, ["debezium", "json"])));
+}
+
+#[test]
+fn copies_equal_select_after_a_hundred_faults_long() {
+    in_turn(
+        "mariadb",
+        2 * TEST_MAX,
+        Box::pin(run(Choices::new("destinations"), 100, ["json", "debezium"])),
+    );
+}
+
+#[test]
+fn a_cluster_delivers_across_the_loss_of_its_source() {
+    in_turn("mariadb", TEST_MAX, Box::pin(cluster()));
+}
+
+/// Transfers, and accounts that are opened, closed and renumbered.
+fn transfers(choices: &mut Choices) -> String {
+    let one = |_| {
+        let (table, amount) = (choices.one_of(&TABLES), choices.pick(1..50));
+        let [from, to] = [(); 2].map(|()| choices.pick(0..ACCOUNTS));
+        match choices.pick(0..6) {
+            0 => format!("DELETE FROM shop.{table} WHERE id = '{from}'"),
+            1 => format!("REPLACE INTO shop.{table} VALUES ('{from}', {amount})"),
+            2 => format!("UPDATE IGNORE shop.{table} SET id = '{to}' WHERE id = '{from}'"),
+            _ => format!(
+                "BEGIN; UPDATE shop.{table} SET v = v - {amount} WHERE id = '{from}'; \
+                 UPDATE shop.{table} SET v = v + {amount} WHERE id = '{to}'; COMMIT"
+            ),
+        }
+    };
+    (0..12).map(one).collect::<Vec<_>>().join("; ")
+}
+
+struct Destinations {
+    kafka: Kafka,
+    receiver: Receiver,
+    /// To Kafka, and to the receiver.
+    tails: [Job; 2],
+}
+
+impl Destinations {
+    async fn restart(&mut self, server: &Server, statements: &str) -> Result<()> {
+        for tail in &mut self.tails {
+            tail.stop(Signal::Kill).await?;
+        }
+        server.run(statements).await?;
+        self.tails.iter_mut().try_for_each(Job::start)
+    }
+
+    fn recover(&self) -> Result<()> {
+        self.kafka.cluster.broker_up(-1)?;
+        self.receiver.answer("200")
+    }
+
+    async fn equal(&self, server: &Server) -> Result<()> {
+        for table in TABLES {
+            let selected = server.rows(&query(table)).await?;
+            becomes(selected.clone(), &self.tails[0], || self.kafka.compacted(table)).await?;
+            becomes(selected, &self.tails[1], || self.receiver.copy(table)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The destinations have rows of a snapshot without its checkpoint, and these rows are deleted before it resumes.
+async fn interrupt_snapshots(server: &Server, formats: [&str; 2]) -> Result<Destinations> {
+    let (kafka, receiver) = (Kafka::start(&TABLES)?, Receiver::start(false).await?);
+    for table in TABLES {
+        kafka.cluster.partition_leader(&topic(table), 0, None)?;
+    }
+    // The last row is in a batch of its own.
+    server
+        .run(
+            "ALTER TABLE shop.named ADD pad LONGTEXT INVISIBLE; \
+                INSERT INTO shop.named (id, v, pad) VALUES ('last', 0, REPEAT('x', 990000))",
+        )
+        .await?;
+    receiver.answer("until xxxxxxxx")?;
+    let start = |format: &str, to: &str| {
+        Job::tail("reader", server.port, &format!("--snapshot --format {format} {to}"))
+    };
+    let tails = [
+        start(formats[0], &format!("--to {}", kafka.url()))?,
+        start(formats[1], &receiver.options())?,
+    ];
+    let mut all = Destinations { kafka, receiver, tails };
+    wait::until("both have a part of the snapshot", SOON, async || {
+        let counts = [all.kafka.compacted("named")?.len(), all.receiver.copy("named")?.len()];
+        ensure!(
+            !counts.contains(&0),
+            "{counts:?}: {} {}",
+            all.tails[0].said(),
+            all.tails[1].said()
+        );
+        Ok(())
+    })
+    .await?;
+    let changes = "DELETE FROM shop.account WHERE id % 2; UPDATE shop.account SET id = id + 1 WHERE id < 20; \
+                   DELETE FROM shop.named WHERE id <> '7'";
+    all.restart(server, changes).await?;
+    for table in TABLES {
+        all.kafka.cluster.partition_leader(&topic(table), 0, Some(1))?;
+    }
+    all.recover()?;
+    all.equal(server).await?;
+    Ok(all)
+}
+
+/// `formats` are those for Kafka and for the webhook.
+async fn run(mut choices: Choices, rounds: usize, formats: [&str; 2]) -> Result<()> {
+    use Fault::*;
+    let mut server = Server::start(Kind::Mariadb, 1, "sync_binlog=1").await?;
+    server.run(CREATE).await?;
+    let mut all = Box::pin(interrupt_snapshots(&server, formats)).await?;
+    server.run("INSERT IGNORE INTO shop.named SELECT seq, 100 FROM shop.seq_0_to_39").await?;
+    let mut faults = Deck::new(&[Kill, DownAndKill, Down, Errors, LeaderMoves, SourceRestarts]);
+    for round in 0..rounds {
+        let (fault, broker) =
+            (faults.draw(&mut choices), 1 + choices.index(BROKERS as usize) as i32);
+        println!("round {round}: {fault:?}");
+        match fault {
+            Down | DownAndKill => {
+                all.kafka.cluster.broker_down(choices.one_of(&[broker, -1]))?;
+                all.receiver.answer(choices.one_of(&["stall", "503"]))?;
+            }
+            Errors => {
+                all.kafka.answer(&[
+                    Error::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS,
+                    Error::RD_KAFKA_RESP_ERR__TRANSPORT,
+                ]);
+                all.receiver.answer("500")?;
+            }
+            LeaderMoves => {
+                let partition = choices.index(PARTITIONS as usize) as i32;
+                all.kafka.cluster.partition_leader(
+                    &topic(choices.one_of(&TABLES)),
+                    partition,
+                    Some(broker),
+                )?;
+            }
+            Kill | SourceRestarts => {}
+        }
+        server.run(&transfers(&mut choices)).await?;
+        // Long enough for a position to be stored, also a wrong one.
+        tokio::time::sleep(Duration::from_millis(choices.pick(0..700))).await;
+        match fault {
+            Kill | DownAndKill => all.restart(&server, &transfers(&mut choices)).await?,
+            SourceRestarts => server.restart().await?,
+            _ => {}
+        }
+        all.recover()?;
+        server.run(&transfers(&mut choices)).await?;
+        all.equal(&server).await?;
+    }
+    Ok(())
+}
+
+async fn cluster() -> Result<()> {
+    let (play, kafka) =
+        (Playground::start_with_witness(Flavor::Mariadb, &[]).await?, Kafka::start(&TABLES)?);
+    let (first, second, mut choices) = (play.source()?, play.server("s2")?, Choices::from_seed(1));
+    let run = async |server: &playground::Server, statements: &str| {
+        sql::run(server, &statements.split(';').collect::<Vec<_>>()).await
+    };
+    run(&first, CREATE).await?;
+    let line = format!(
+        "tail --agent {},{} --snapshot --to {}",
+        first.agent.http,
+        second.agent.http,
+        kafka.url()
+    );
+    Job::new(&line)?.fails_with("needs --consumer").await?;
+    let tail = Job::new(&format!("{line} --consumer kafka"))?;
+    let equal = async |server: &playground::Server| {
+        for table in TABLES {
+            becomes(sql::rows(server, &query(table)).await?, &tail, || kafka.compacted(table))
+                .await?;
+        }
+        anyhow::Ok(())
+    };
+    equal(&first).await?;
+    kafka.cluster.broker_down(-1)?;
+    run(&first, &transfers(&mut choices)).await?;
+    operator::switchover(&play, "s2").await?;
+    operator::stop(&play, &["s1-agent"], Signal::Kill).await?;
+    run(&second, &transfers(&mut choices)).await?;
+    kafka.cluster.broker_up(-1)?;
+    equal(&second).await?;
+    drop(tail);
+    let mut look = Job::new(&format!("tail --agent {} --consumer kafka", second.agent.http))?;
+    look.fails_with("PLM725").await?;
+    operator::start(&play, &["s1-agent"]).await?;
+    play.end().await
+}
