@@ -118,6 +118,11 @@ impl Error {
         }
     }
 
+    /// Whether the connection has ended, or the server has ended the session.
+    pub(crate) fn is_lost_session(&self) -> bool {
+        self.code() == Code::POSTGRES_UNAVAILABLE && matches!(self.state(), "" | "57P01")
+    }
+
     /// Of the results of statements that were sent together, the error that has aborted the transaction.
     pub(crate) fn first(results: impl IntoIterator<Item = Result<(), Error>>) -> Result<(), Error> {
         results

@@ -39,6 +39,8 @@ pub struct Applier {
     counter: Counter,
     /// Since when a lock has kept the position where it is.
     blocked_since: Option<Instant>,
+    /// No pass over the log has succeeded since the last error. A login alone does not show that an error is over.
+    is_failing: bool,
     /// No postponed move is tried earlier.
     pub(super) next_moves: Instant,
 }
@@ -75,6 +77,7 @@ impl Applier {
             copier: Copier::new(),
             counter: Counter::default(),
             blocked_since: None,
+            is_failing: false,
             next_moves: Instant::now(),
         }
     }
@@ -83,13 +86,11 @@ impl Applier {
     pub async fn run(mut self) -> Error {
         let (mut pause, mut gap) = (Backoff::new(PAUSE_MIN, PAUSE_MAX), None);
         loop {
-            let before = self.inputs.tables.borrow().applied;
             let Err(error) = Box::pin(self.session(&mut gap)).await;
             self.inputs.last_answer.send_replace(None);
-            if self.inputs.tables.borrow().applied > before
-                && error.code() != Code::POSTGRES_REFUSED
-            {
-                pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+            let is_first = !std::mem::replace(&mut self.is_failing, true);
+            if is_first && error.code() != Code::POSTGRES_REFUSED {
+                pause.reset();
             }
             // A server that is held up by a lock still has what it had.
             if error.code() == Code::POSTGRES_BLOCKED {
@@ -104,7 +105,8 @@ impl Applier {
                 tracing::error!(code = %error.code(), %error, "the PostgreSQL replica has stopped");
                 self.status.send_modify(|status| status.error = Some(error.coded()));
                 return error;
-            } else {
+            } else if !(is_first && error.is_lost_session()) {
+                // `detach` ends the session too. The next login shows whether something is wrong.
                 self.report(&error);
             }
             pause.wait().await;
@@ -125,10 +127,7 @@ impl Applier {
     async fn open(&mut self) -> Result<Main, Error> {
         let Inputs { config, member, log, identity, source, ask, .. } = &self.inputs;
         let session = Box::pin(store::open(config, member, log.cluster())).await?;
-        self.status.send_modify(|status| {
-            status.version = Some(session.version.clone());
-            status.error.take_if(|error| error.code == Code::POSTGRES_UNAVAILABLE);
-        });
+        self.status.send_modify(|status| status.version = Some(session.version.clone()));
         let (checkpoint, mut catalog) =
             (Checkpoint::read(&session).await?, Catalog::read(&session).await?);
         self.counter.raise(catalog.counter.get());
@@ -183,6 +182,9 @@ impl Applier {
             self.commit(&mut main).await?;
             Box::pin(self.advance_copy(&mut main)).await?;
             Box::pin(self.try_postponed_moves(&mut main)).await?;
+            if std::mem::take(&mut self.is_failing) {
+                self.status.send_modify(|status| status.error = None);
+            }
             if !more {
                 tokio::select! {
                     Ok(()) = self.inputs.visible.changed() => {}

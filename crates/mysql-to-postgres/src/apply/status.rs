@@ -28,7 +28,8 @@ pub struct Status {
     pub version: Option<String>,
 }
 
-/// What the earlier rounds of a copy have done.
+/// What the earlier rounds of a copy have put in place.
+#[derive(Clone, Copy)]
 pub(super) struct Done {
     bytes: u64,
     tables: u64,
@@ -41,7 +42,9 @@ pub(super) struct Progress {
     now: Seeding,
     /// For each table of this round, the part of its estimated size that has not been received.
     left: Vec<u64>,
-    started: Instant,
+    before: Done,
+    /// [`Status::tables_copied`] when the round began.
+    copied: u64,
 }
 
 impl Progress {
@@ -52,8 +55,8 @@ impl Progress {
         (sizes, deferred): (Vec<u64>, (u64, u64)),
         done: Option<Done>,
     ) -> Progress {
-        let Done { bytes, tables, started } =
-            done.unwrap_or(Done { bytes: 0, tables: 0, started: Instant::now() });
+        let before = done.unwrap_or(Done { bytes: 0, tables: 0, started: Instant::now() });
+        let (Done { bytes, tables, .. }, copied) = (before, status.borrow().tables_copied);
         let (bytes_total, tables_total) = (
             bytes + sizes.iter().sum::<u64>() + deferred.1,
             tables + sizes.len() as u64 + deferred.0,
@@ -66,7 +69,7 @@ impl Progress {
             tables_total,
             ..Seeding::default()
         };
-        let mut progress = Progress { status: status.clone(), now, left: sizes, started };
+        let mut progress = Progress { status: status.clone(), now, left: sizes, before, copied };
         progress.phase(SEED_COPYING);
         progress
     }
@@ -78,12 +81,18 @@ impl Progress {
 
     pub fn received(&mut self, rows: &Rows) {
         let Some(left) = self.left.get_mut(rows.table) else { return };
-        rows.count_in(&mut self.now, left, self.started.elapsed());
+        rows.count_in(&mut self.now, left, self.before.started.elapsed());
         self.show();
     }
 
+    /// A table that was received but not put in place is read again, and counts then.
     pub fn done(self) -> Done {
-        Done { bytes: self.now.bytes, tables: self.now.tables, started: self.started }
+        match self.status.borrow().tables_copied - self.copied {
+            0 => self.before,
+            kept => {
+                Done { bytes: self.now.bytes, tables: self.before.tables + kept, ..self.before }
+            }
+        }
     }
 
     fn show(&self) {

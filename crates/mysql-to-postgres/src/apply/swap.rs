@@ -66,7 +66,10 @@ impl Applier {
                 .extend(replica.staging.into_iter().flat_map(|staging| staging.missed_cascades));
             self.copier.done = Some(progress.done());
             let dropped = store::drop_staging(&replica.session, true).await;
-            self.copier.end_round(failure.or(dropped.err()), goes_on);
+            // The next session knows of this failure only through the copier.
+            let refused = swapped.as_ref().err().filter(|_| !is_blocked);
+            let refused = refused.map(|error| Error::Copy(error.coded()));
+            self.copier.end_round(refused.or(failure).or(dropped.err()), goes_on);
         }
         swapped?;
         self.commit(main).await

@@ -34,6 +34,8 @@ use crate::schema::TableName;
 /// After a round that has failed as a whole.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// If it keeps failing, the pause is also as long as the round, up to this. Each round reads the source's tables again.
+const LONG_ROUND: Duration = Duration::from_secs(60);
 /// Definitions that are only imprecise are read for at most one part in so many of the time.
 const IDLE_SHARE: u32 = 20;
 
@@ -144,10 +146,8 @@ impl Copier {
             if self.failure.as_ref().is_none_or(|(last, _)| *last != error.coded()) {
                 tracing::warn!(code = %error.code(), %error, "the PostgreSQL replica is blocked");
             }
-            (
-                error.coded(),
-                self.failure.as_ref().map_or(PAUSE_MIN, |(_, pause)| PAUSE_MAX.min(*pause * 2)),
-            )
+            let longer = |last: Duration| PAUSE_MAX.min(last * 2).max(took.min(LONG_ROUND));
+            (error.coded(), self.failure.as_ref().map_or(PAUSE_MIN, |(_, pause)| longer(*pause)))
         });
         self.next_round = now
             + self.failure.as_ref().map_or(
