@@ -117,10 +117,10 @@ async fn create(client: &Client, what: &str, sql: &str) -> Result<(), Error> {
 }
 
 /// What a replacement of `table` would lose.
-async fn unmovable(client: &Client, table: &Layout) -> Result<Option<Row>, Error> {
+async fn unmovable(client: &Client, table: &Layout) -> Result<Vec<Row>, Error> {
     let own: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
     let sql = format!("{UNMOVABLE} UNION ALL {ADDED_COLUMNS}");
-    Ok(client.query(&sql, &[&table.quoted(), &own]).await?.pop())
+    Ok(client.query(&sql, &[&table.quoted(), &own]).await?)
 }
 
 fn check_movable(relation: &str, unmovable: Option<Row>) -> Result<(), Error> {
@@ -135,7 +135,14 @@ fn check_movable(relation: &str, unmovable: Option<Row>) -> Result<(), Error> {
 pub(super) async fn has_only_others_views(client: &Client, table: &Layout) -> Result<bool, Error> {
     let views = client.query(VIEWS, &[&vec![table.quoted()]]).await?;
     Ok(views.iter().any(|view| matches!(view.try_get(1), Ok(false)))
-        && unmovable(client, table).await?.is_none())
+        && unmovable(client, table).await?.is_empty())
+}
+
+/// Whether publications name the table, and it has nothing else that a replacement would lose.
+pub(super) async fn is_only_published(client: &Client, table: &Layout) -> Result<bool, Error> {
+    let named = "SELECT FROM pg_publication_rel WHERE prrelid=to_regclass($1)";
+    let count = client.query(named, &[&table.quoted()]).await?.len();
+    Ok(count > 0 && unmovable(client, table).await?.len() == count)
 }
 
 impl Dependents {
@@ -171,7 +178,7 @@ impl Dependents {
         }
         for (old, new) in replaced {
             let name = old.quoted();
-            check_movable(&name, unmovable(client, old).await?)?;
+            check_movable(&name, unmovable(client, old).await?.pop())?;
             taken.tables.push(((*new).clone(), Privileges::read(client, &name, &name).await?));
             let own: Vec<&str> = old.indexes.iter().map(|index| index.name.as_str()).collect();
             for row in client.query(INDEXES, &[&name, &own]).await? {

@@ -6,7 +6,7 @@
 //! `dependents` are kept. A drop or rename that is blocked is `postponed`, and a few statements need `questions` to the
 //! `source`. A table whose rows the log does not determine is stale until `copy` has loaded it again, in `rounds` that
 //! compare the `definitions` and end with a `swap`. So is one that the source has changed `unlogged`, or that has an
-//! `undecodable` value. A server computes the `generated` columns that a row lacks.
+//! `undecodable` value. A server computes the `generated` columns that a row lacks. Tables may be `published`.
 
 mod arrays;
 pub mod binding;
@@ -25,6 +25,7 @@ mod moves;
 mod pending;
 mod plan;
 mod postponed;
+mod published;
 mod questions;
 mod replica;
 mod reshape;

@@ -35,6 +35,10 @@ impl Reshape<'_> {
         }
         let (mut steps, table) = (Steps::default(), format!("ALTER TABLE {}", new.quoted()));
         let (dropped, created) = self.indexes(new, counter);
+        let kept_key = new.primary_key().map(|key| &key.name);
+        if self.old.primary_key().is_some_and(|key| Some(&key.name) != kept_key) {
+            steps.sql.push(new.identify_by_whole_row());
+        }
         steps.sql.extend(dropped);
         let kept: Vec<(usize, usize)> =
             (0..new.columns.len()).filter_map(|at| Some((self.source(at)?, at))).collect();

@@ -17,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::copy::Copier;
 use super::inputs::Inputs;
+use super::published;
 use super::replica::{BATCH_TIME, Replica, Surroundings};
 use super::source::Source;
 use super::status::Status;
@@ -140,6 +141,7 @@ impl Applier {
         let around = Surroundings { selection, log: log.clone(), source, ask };
         let different = (findings::different(&session).await?, Instant::now());
         let replica = Replica::new(session, around, catalog, checkpoint.position).await?;
+        published::identify_rows(&replica.session).await?;
         if self.copier.is_idle() {
             store::drop_staging(&replica.session, true).await?;
         }

@@ -8,11 +8,11 @@ use tokio::time::{Instant, sleep};
 use super::copy::load::Staged;
 use super::copy::{Round, spawn};
 use super::definitions;
-use super::dependents::has_only_others_views;
+use super::dependents::{has_only_others_views, is_only_published};
 use super::moves::{self, Move, TOGETHER};
 use super::replica::Replica;
 use super::service::{Applier, Main};
-use super::waiting;
+use super::{published, waiting};
 use crate::Error;
 use crate::schema::{Cause, Lost, TableName};
 use crate::store::{self, findings};
@@ -160,6 +160,12 @@ async fn replace(
     main.begin().await?;
     main.session.batch_execute("SAVEPOINT swap").await?;
     let swap = async {
+        if let Some(old) = old.as_ref().filter(|old| old.quoted() == place)
+            && is_only_published(&main.session, old).await?
+        {
+            let reload = published::reload(&main.session, (old, loaded), &new);
+            return Box::pin(reload).await.map(|()| new);
+        }
         if let Some(old) = old.as_ref().filter(|old| old.is_like(&new))
             && has_only_others_views(&main.session, old).await?
         {

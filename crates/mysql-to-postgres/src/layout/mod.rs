@@ -263,7 +263,20 @@ impl Layout {
     pub fn create(&self) -> String {
         let columns: Vec<String> =
             self.columns.iter().map(|column| self.definition(column)).collect();
-        format!("CREATE TABLE {} ({})", self.quoted(), columns.join(","))
+        let create = format!("CREATE TABLE {} ({})", self.quoted(), columns.join(","));
+        match self.primary_key() {
+            Some(_) => create,
+            None => format!("{create};{}", self.identify_by_whole_row()),
+        }
+    }
+
+    pub(crate) fn primary_key(&self) -> Option<&Index> {
+        self.indexes.iter().find(|index| index.method == Method::PrimaryKey)
+    }
+
+    /// For a table without a primary key. In a publication, PostgreSQL would otherwise refuse its updates and deletes.
+    pub(crate) fn identify_by_whole_row(&self) -> String {
+        format!("ALTER TABLE {} REPLICA IDENTITY FULL", self.quoted())
     }
 
     pub fn create_index(&self, index: &Index) -> String {
