@@ -5,6 +5,8 @@ use plimsoll_node::cluster::{ErrorClass, causes};
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_postgres::login::Failure;
 
+use crate::advice;
+use crate::layout::Type;
 use crate::schema::TableName;
 
 /// Why the replica cannot go on. Its code says whether it tries again.
@@ -57,9 +59,12 @@ impl From<tokio_postgres::Error> for Error {
         let text = format!("{}{}", server.message(), more.collect::<String>());
         let state = server.code().code().to_owned();
         // A limit, such as the size of a row or the number of columns.
-        let fix =
-            if state.starts_with("54") { "; add the table to agent.postgres.exclude" } else { "" };
-        Error::Server { text: text + fix, state }
+        let text = if state.starts_with("54") {
+            format!("{text}; {}", advice::exclude(None))
+        } else {
+            text
+        };
+        Error::Server { text, state }
     }
 }
 
@@ -135,8 +140,9 @@ impl Error {
     /// Two rows of the source have the same key in PostgreSQL.
     pub(crate) fn same_key(table: &TableName, detail: &str) -> Error {
         Error::Value(format!(
-            "table {table} has two keys that are equal in PostgreSQL{detail}; store the key's text columns as \"bytea\" \
-             under [agent.postgres.types], or add the table to agent.postgres.exclude, and restart the agent"
+            "table {table} has two keys that are equal in PostgreSQL{detail}; for each text column of the key, {}. Or {}",
+            advice::store_as(&format!("{table}.COLUMN"), Type::Bytea),
+            advice::exclude(Some(table))
         ))
     }
 

@@ -5,6 +5,7 @@
 //! the checkpoint in the same database. `doctor`, `verify` and `detach` serve the commands of those names.
 #![doc(hidden)]
 
+pub mod advice;
 pub mod apply;
 pub mod connect;
 pub mod convert;

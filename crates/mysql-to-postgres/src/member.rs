@@ -1,8 +1,11 @@
 //! A running member, as `verify` and `detach` use it.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use plimsoll_mysql::changes::Change;
+use plimsoll_mysql_backend::feed::Committed;
 use plimsoll_mysql_backend::feed::snapshot::export::Export;
 use plimsoll_mysql_backend::seed::Download;
 use plimsoll_mysql_backend::snapshot_position::same_data;
@@ -14,7 +17,7 @@ use wal::{LogReader, Lsn};
 
 use crate::Error;
 use crate::connect::Session;
-use crate::schema::{Cause, Table};
+use crate::schema::{Cause, Table, TableName};
 use crate::store::{self, Catalog, Checkpoint, Owner};
 
 pub struct Member {
@@ -48,12 +51,49 @@ impl Member {
     }
 
     /// Whether no transaction ends between two records that the log has.
-    pub(crate) async fn same_data(&self, one: Lsn, other: Lsn) -> Result<bool, Error> {
+    async fn same_data(&self, one: Lsn, other: Lsn) -> Result<bool, Error> {
         let (log, first, last) = (self.log.clone(), one.min(other), one.max(other));
         let same =
             tokio::task::spawn_blocking(move || Ok(first == last || same_data(&log, first, last)?));
         let same = same.await.map_err(|error| Coded::new(Code::DEFECT, error.to_string()))?;
         same.map_err(|error: plimsoll_node::Error| error.coded().into())
+    }
+
+    /// Whether the log after `applied` may change the copied tables. A source can go on serving other databases.
+    pub(crate) async fn has_later_writes(
+        &self,
+        applied: Lsn,
+        catalog: &Catalog,
+    ) -> Result<bool, Error> {
+        let mut tables: BTreeSet<TableName> = catalog.layouts.keys().cloned().collect();
+        let is_copied = |(child, _): &(TableName, _)| catalog.layouts.contains_key(child);
+        let parents: BTreeSet<&TableName> =
+            catalog.cascades().map(|(_, key)| &key.parent).collect();
+        for parent in parents.into_iter().filter(|name| !catalog.layouts.contains_key(name)) {
+            if catalog.descendants([parent].into_iter()).iter().any(is_copied) {
+                tables.insert(parent.clone());
+            }
+        }
+        let (log, context) = (self.log.clone(), catalog.schema.context.clone());
+        // DDL counts, and so does anything that cannot be read.
+        let is_write = move |change: Result<Change, _>| match change {
+            Ok(Change::Row(row)) => {
+                tables.contains(&context.table_name(&row.table.database, &row.table.name))
+            }
+            _ => true,
+        };
+        let scan = move || {
+            let last = log.written().map(|last| last.lsn);
+            let mut reader = Committed::new(log, Some(applied), None);
+            while let Some(step) = reader.next(last)? {
+                if step.is_gap() || reader.changes(&step)?.into_iter().flatten().any(&is_write) {
+                    return Ok(true);
+                }
+            }
+            Ok(reader.unfinished().is_some())
+        };
+        let scanned = tokio::task::spawn_blocking(scan).await;
+        scanned.map_err(|error| Coded::new(Code::DEFECT, error.to_string()))?
     }
 
     /// Whether a replica at `applied` has fewer transactions than the snapshot, the same, or more.

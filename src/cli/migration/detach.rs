@@ -26,7 +26,8 @@ const WITHIN: Duration = Duration::from_secs(180);
 /// run again. `plimsoll attach` reverses it.
 ///
 /// With NAME, that PostgreSQL replica catches up and stops applying for good. Its tables get their
-/// sequences, defaults and unique keys in one transaction, and what was not carried over is listed.
+/// sequences, defaults, unique and foreign keys and ON UPDATE timestamps in one transaction, and an SQL
+/// file has what was not carried over.
 /// For a migration, stop the writes to the source first.
 #[derive(Debug, clap::Args)]
 #[command(

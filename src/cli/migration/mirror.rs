@@ -1,11 +1,16 @@
 //! `plimsoll mirror`: an embedded cluster, and a PostgreSQL replica that reads its source's log.
 
-use std::path::PathBuf;
-use std::process::ExitCode;
-use std::time::Duration;
+mod finish;
+mod types;
 
-use plimsoll_coordinator::Status;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use plimsoll_coordinator::{MemberStatus, Status};
 use plimsoll_mysql_backend::feed::matches;
+use plimsoll_mysql_to_postgres::advice;
+use plimsoll_node::config::PostgresConfig;
 use plimsoll_replication::report::phase::SEED_STOPPED;
 
 use crate::cli::embedded::{self, Embedded, final_alarm, without_advice};
@@ -16,21 +21,32 @@ use crate::client::api::CoordinatorAddress;
 use crate::doctor::Verdict;
 use crate::explain::{Code, Coded};
 use crate::setup::external::Source;
-use crate::setup::external::state_dir::{SOURCE, StateDir, TARGET};
+use crate::setup::external::state_dir::{Remembered, SOURCE, StateDir, TARGET};
+use crate::setup::host::files::Layout;
 use crate::setup::password::GivenPassword;
 use crate::setup::postgres_replica::database::{Database, Tables};
 use crate::setup::url::{ExternalUrl, PostgresUrl};
-use crate::setup::{block_on, server_refused};
+use crate::setup::{block_on, host_refused, server_refused};
 use crate::terminal::escape::clean;
 use crate::terminal::failure::Usage;
-use crate::terminal::output::note;
+use crate::terminal::output::{PROGRESS_EVERY, note};
 
 const WITHIN: Duration = Duration::from_secs(30);
+/// The alarms with which some or all tables do not follow the source.
+const OBSTACLES: [Code; 6] = [
+    Code::POSTGRES_UNAVAILABLE,
+    Code::POSTGRES_VALUE,
+    Code::POSTGRES_DIVERGED,
+    Code::POSTGRES_BLOCKED,
+    Code::POSTGRES_REFUSED,
+    Code::POSTGRES_DETACHED,
+];
 
 /// Copy a MySQL or MariaDB database to PostgreSQL, and keep it current.
 ///
 /// Needs no cluster, and changes nothing at the source. Each database becomes a schema. It runs until you
-/// stop it, and a second run resumes (docs/start/external-source.md).
+/// stop it, and a second run resumes (docs/start/external-source.md). `plimsoll status` and `plimsoll verify` take
+/// the file plimsoll.toml in its state directory as --config. --finish makes the copy standalone.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// `mysql://USER@HOST:PORT/DATABASE`, with an account as for `plimsoll init --external`. Without a
@@ -51,13 +67,17 @@ pub struct Args {
     resync: bool,
     /// End with status 0 once the tables are copied, and the target has everything that the source had
     /// committed at the start.
-    #[arg(long, value_enum, value_name = "WHEN")]
+    #[arg(long, value_enum, value_name = "WHEN", conflicts_with = "finish")]
     until: Option<embedded::Until>,
     #[command(flatten)]
     tables: Tables,
-    /// Accept an entry of --include or --exclude that matches no table yet, instead of refusing to start.
+    /// Accept an entry of --include, --exclude or --type that matches nothing yet, instead of refusing to start.
     #[arg(long)]
     allow_missing: bool,
+    #[command(flatten)]
+    types: types::Options,
+    #[command(flatten)]
+    finish: finish::Options,
 }
 
 pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
@@ -71,7 +91,65 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     if args.tables.include.is_empty() {
         args.tables.include.extend(url.tables());
     }
-    let source = block_on(Source::inspect(&url, args.embedded.password_file.as_deref()))?;
+    let password = GivenPassword {
+        file: args.target_password_file.as_deref(),
+        flag: "--target-password-file",
+        variable: "PGPASSWORD",
+    };
+    // Once the move is finished, the source may be gone.
+    let early = args
+        .finish
+        .finish
+        .then(|| block_on(Database::inspect_or_report(&to, &args.tables, &password)));
+    let early = match early.transpose()?.transpose() {
+        Ok(target) => target,
+        Err(report) => return args.finish.present(&report).map(|()| ExitCode::SUCCESS),
+    };
+    let source = inspect_source(&url, &args)?;
+    let path = state_path(&args, (&url, &source), &to)?;
+    let config_file = Layout::in_directory(&path).config;
+    advice::for_mirror(&config_file);
+    let mut target =
+        early.map_or_else(|| block_on(Database::inspect(&to, &args.tables, &password)), Ok)?;
+    let remembered = Remembered::read(&path)?;
+    let state = (!args.finish.finish || !remembered.is_running)
+        .then(|| StateDir::open(&path))
+        .transpose()?;
+    if state.as_ref().is_some_and(StateDir::is_new) && target.owner.is_some() {
+        return Err(server_refused(clean(&format!(
+            "database {} is already the target of another mirror or cluster: pass its --state-dir, or a \
+             --schema-prefix, or name another database",
+            to.database
+        )))
+        .into());
+    }
+    check_filters(&args, &entries, (&source, &target), &remembered)?;
+    let choice = (target.owner.is_none(), args.allow_missing);
+    let has_open_types =
+        block_on(args.types.settle(&mut target.config, (&source, &remembered), choice))?;
+    let Some(mut state) = state else {
+        refuse_other_settings(&target.config, &remembered, &path)?;
+        return args.finish.run(&config_file).map(|()| ExitCode::SUCCESS);
+    };
+    state.has_narrowed_filter = is_narrowed;
+    let config = state.configure(&source, Some(&target))?;
+    state.set_types_open(has_open_types)?;
+    note(format!("mirroring {}; the state is in {}", source.description, state.path.display()));
+    note(format!("check it with {} and {}", advice::command("status"), advice::command("verify")));
+    let mut mirror = Mirror { may_resync: args.resync, ..Mirror::default() };
+    let past_gap = "pass --resync, which copies the tables again in place".to_owned();
+    let cluster = Embedded::start(state, config, past_gap)?;
+    let cluster = cluster.with_metrics(&args.embedded)?.until(args.until)?;
+    if args.finish.finish {
+        let (finish, end) = (args.finish, cluster.end.clone());
+        std::thread::spawn(move || drop(end.send(finish.run(&config_file))));
+    }
+    cluster.watch(|cluster, status| mirror.on_status(cluster, status))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn inspect_source(url: &ExternalUrl, args: &Args) -> anyhow::Result<Source> {
+    let source = block_on(Source::inspect(url, args.embedded.password_file.as_deref()))?;
     if !source.missing_settings.is_empty() {
         let settings = source.missing_settings.join("; ");
         let text = format!(
@@ -80,34 +158,37 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         return Err(server_refused(text).into());
     }
     source.warn(Verdict::Warning);
-    let password = GivenPassword {
-        file: args.target_password_file.as_deref(),
-        flag: "--target-password-file",
-        variable: "PGPASSWORD",
-    };
-    let target = block_on(Database::inspect(&to, &args.tables, &password))?;
-    let (database, prefix) = (url.database.unwrap_or_default(), &target.config.schema_prefix);
+    if args.finish.finish {
+        finish::check_source(&source)?;
+    }
+    Ok(source)
+}
+
+fn state_path(
+    args: &Args,
+    (url, source): (&ExternalUrl, &Source),
+    to: &PostgresUrl,
+) -> anyhow::Result<PathBuf> {
+    let [database, prefix] =
+        [&url.database, &args.tables.schema_prefix].map(|it| it.as_deref().unwrap_or_default());
     let job = format!(
         "{}\n{database}\n{}:{}\n{}\n{prefix}",
         source.address, to.login.host, to.login.port, to.database
     );
-    let path = args
-        .embedded
-        .state_dir
-        .take()
-        .map_or_else(|| StateDir::default_path("mirror", &job), Ok)?;
-    let mut state = StateDir::open(&path)?;
-    state.has_narrowed_filter = is_narrowed;
-    if state.is_new() && target.owner.is_some() {
-        return Err(server_refused(clean(&format!(
-            "database {} is already the target of another mirror or cluster: pass its --state-dir, or a \
-             --schema-prefix, or name another database",
-            to.database
-        )))
-        .into());
-    }
+    let path = args.embedded.state_dir.clone();
+    Ok(std::path::absolute(path.map_or_else(|| StateDir::default_path("mirror", &job), Ok)?)?)
+}
+
+/// `entries` are those of the command line.
+fn check_filters(
+    args: &Args,
+    entries: &[String],
+    (source, target): (&Source, &Database),
+    remembered: &Remembered,
+) -> anyhow::Result<()> {
     // A table that is dropped later does not stop the mirror.
-    let accepted = state.mirror_filters()?;
+    let accepted = remembered.target.as_ref().map(|it| [&it.include[..], &it.exclude].concat());
+    let accepted = accepted.unwrap_or_default();
     let mut added = entries.iter().filter(|entry| !args.allow_missing && !accepted.contains(entry));
     if let Some(first) = added.next() {
         let tables = block_on(source.tables())?;
@@ -116,15 +197,26 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     if target.owner.is_some() {
         block_on(target.check_filters())?;
     }
-    let config = state.configure(&source, Some(&target))?;
-    note(format!("mirroring {}; the state is in {}", source.description, state.path.display()));
-    let mut mirror = Mirror { may_resync: args.resync, has_resynced: false, phase: String::new() };
-    let past_gap = "pass --resync, which copies the tables again in place".to_owned();
-    Embedded::start(state, config, past_gap)?
-        .with_metrics(&args.embedded)?
-        .until(args.until)?
-        .watch(|cluster, status| mirror.on_status(cluster, status))?;
-    Ok(ExitCode::SUCCESS)
+    Ok(())
+}
+
+/// A mirror that runs is finished as it is, so the command must describe it.
+fn refuse_other_settings(
+    wanted: &PostgresConfig,
+    remembered: &Remembered,
+    path: &Path,
+) -> Result<(), Coded> {
+    let is_same = remembered.target.as_ref().is_some_and(|running| {
+        let (own, theirs) = (&wanted.connection, &running.connection);
+        (&own.host, own.port) == (&theirs.host, theirs.port)
+            && *running == PostgresConfig { connection: theirs.clone(), ..wanted.clone() }
+    });
+    let text = format!(
+        "the mirror that runs in {} has another target, other filters or other types than this command would give \
+         it. Pass the same options, or stop that mirror and repeat this command",
+        path.display()
+    );
+    if is_same { Ok(()) } else { Err(host_refused(text)) }
 }
 
 /// `tables` has `database.table` for each table, and `database.` for each database.
@@ -141,15 +233,34 @@ fn refuse_unmatched(entry: &str, tables: &[String]) -> Result<(), Coded> {
     Err(Coded::new(Code::FEED_FILTER, clean(&text)))
 }
 
+#[derive(Default)]
 struct Mirror {
     may_resync: bool,
     /// The source's agent has not acted on the request yet.
     has_resynced: bool,
     /// The last one shown.
     phase: String,
+    /// Since when the target has had one of the [`OBSTACLES`], and when that was last shown.
+    failing: Option<(Instant, Instant)>,
 }
 
 impl Mirror {
+    /// Returns whether the target has one of the [`OBSTACLES`]. [`Embedded`] shows its beginning and its end.
+    fn repeat_obstacle(&mut self, target: &MemberStatus) -> bool {
+        let obstacle = target.alarms.iter().find(|alarm| OBSTACLES.contains(&alarm.code));
+        let Some(Coded { code, text }) = obstacle else {
+            self.failing = None;
+            return false;
+        };
+        let (since, shown) = self.failing.get_or_insert((Instant::now(), Instant::now()));
+        if shown.elapsed() >= PROGRESS_EVERY {
+            *shown = Instant::now();
+            let seconds = since.elapsed().as_secs();
+            note(clean(&format!("warning: for {seconds} s now: {text} ({code})")));
+        }
+        true
+    }
+
     fn on_status(&mut self, cluster: &mut Embedded, status: &Status) -> anyhow::Result<()> {
         let member = |name| status.members.iter().find(|one| one.name == name && one.live);
         let (Some(source), Some(target)) = (member(SOURCE), member(TARGET)) else { return Ok(()) };
@@ -164,6 +275,15 @@ impl Mirror {
             }
         } else if let Some(alarm) = final_alarm(source).filter(|_| !self.may_resync) {
             return Err(cluster.failure(&alarm));
+        }
+        let is_stopped = target.seeding.as_ref().is_some_and(|it| it.phase == SEED_STOPPED);
+        if self.repeat_obstacle(target) && !is_stopped {
+            // Each new attempt would otherwise print its phases.
+            if let Some(seeding) = target.seeding.as_ref().filter(|it| it.error.is_none()) {
+                cluster.progress(format!("copy: {}", describe(seeding)));
+            }
+            self.phase.clear();
+            return Ok(());
         }
         let (phase, line) = match (&target.seeding, &target.position) {
             (Some(seeding), _) => match &seeding.error {

@@ -3,3 +3,4 @@
 pub(crate) mod attach;
 pub(crate) mod detach;
 pub(crate) mod mirror;
+mod standalone;

@@ -16,9 +16,8 @@ use crate::cli::source::switchover::opens;
 use crate::client::agents::{Agents, has_server};
 use crate::client::api::{Api, CoordinatorAddress};
 use crate::explain::{Code, Coded};
-use crate::server::external::Writes;
-use crate::server::{self, Session};
-use crate::setup::external::REPLICA_PASSWORD;
+use crate::server::Session;
+use crate::setup::external::{IS_REPLICA, REPLICA_PASSWORD, replicates};
 use crate::setup::host::config_text;
 use crate::setup::host::file_names::PASSWORD;
 use crate::setup::host::files;
@@ -124,15 +123,11 @@ fn check_source(server: &ServerConfig) -> anyhow::Result<()> {
     let (missing, is_replica) = block_on(async {
         let mut session = Session::open(server, TIMEOUT).await?;
         let missing = missing_to_see_all(&mut session).await?;
-        // A channel that has stopped needs a further privilege to be seen.
-        let is_replica = Writes::read(&mut session).await?.is_replica
-            || server::native(&mut session).await.is_ok_and(|channels| !channels.is_empty());
+        let is_replica = replicates(&mut session).await?;
         session.close().await;
         Ok((missing, is_replica))
     })?;
-    let text = "the source is a replica, so it may lack its own source's last writes. Stop those, let it catch up, \
-                and promote it first";
-    anyhow::ensure!(!is_replica, refused(text));
+    anyhow::ensure!(!is_replica, refused(IS_REPLICA));
     let text = format!(
         "the source's account {} cannot see all views, triggers and events, so the replica may lack some. \
          Grant it {} ON *.*, without partial revokes on the schemas that hold data",

@@ -19,6 +19,7 @@ use super::postgres_replica::database::missing_settings;
 use super::server_refused;
 use crate::doctor::{Finding, Verdict};
 use crate::explain::{Code, Coded};
+use crate::server::external::Writes;
 use crate::server::{self, Session, Variables, text};
 use crate::setup::url::ExternalUrl;
 use crate::terminal::escape::clean;
@@ -87,9 +88,14 @@ impl Source {
         })
     }
 
+    /// A new session there.
+    pub async fn session(&self) -> Result<Session, server::Error> {
+        Session::open(&self.connection, LOGIN_WITHIN).await
+    }
+
     /// `database.table` for each table, and `database.` for each database.
     pub async fn tables(&self) -> anyhow::Result<Vec<String>> {
-        let mut session = Session::open(&self.connection, LOGIN_WITHIN).await?;
+        let mut session = self.session().await?;
         let rows = Question::Tables.ask(&mut session).await?;
         session.close().await;
         Ok(rows.iter().map(|row| row.join(".")).collect())
@@ -106,6 +112,17 @@ impl Source {
     pub(crate) fn write_ca(&self, layout: &Layout) -> anyhow::Result<()> {
         self.certificates.write(layout)
     }
+}
+
+/// Why nothing moves away from a server that [`replicates`].
+pub(crate) const IS_REPLICA: &str = "the source is a replica, so it may lack its own source's last writes. Stop those, \
+    let it catch up, and promote it first";
+
+/// Whether the server is a native replica of another.
+pub(crate) async fn replicates(session: &mut Session) -> Result<bool, server::Error> {
+    // A channel that has stopped needs a further privilege to be seen.
+    Ok(Writes::read(session).await?.is_replica
+        || server::native(session).await.is_ok_and(|channels| !channels.is_empty()))
 }
 
 async fn check_database(session: &mut Session, name: &str) -> anyhow::Result<()> {

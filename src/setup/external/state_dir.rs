@@ -6,7 +6,9 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use plimsoll_node::config::{AgentConfig, Config, Encryption, MemberConfig, Secret, Spool};
+use plimsoll_node::config::{
+    AgentConfig, Config, Encryption, MemberConfig, PostgresConfig, Secret, Spool,
+};
 
 use super::{Source, second_log};
 use crate::setup::host::address::Address;
@@ -28,6 +30,9 @@ const ADDRESS: &str = "address";
 const DATABASE: &str = "database";
 const PASSWORDS: &str = "passwords";
 const HIDDEN: &str = "hidden";
+/// Whether `mirror` has chosen its types, or they are [`OPEN`].
+const TYPES: &str = "types";
+const OPEN: &str = "open";
 /// Two for each of the source's agent, the coordinator and the target's agent, which opens only its HTTP port.
 const PORTS: u16 = 6;
 const PASSWORD_KEY: &str = "password_env = \"PLIMSOLL_PASSWORD\"\n";
@@ -44,6 +49,33 @@ pub(crate) struct StateDir {
     first: SocketAddr,
     secret: String,
     _lock: File,
+}
+
+/// What a directory has of its mirror. It can be read while that runs.
+#[derive(Default)]
+pub(crate) struct Remembered {
+    /// With which `mirror` last ran.
+    pub target: Option<PostgresConfig>,
+    /// See [`StateDir::set_types_open`].
+    pub has_open_types: bool,
+    /// A process has the directory open.
+    pub is_running: bool,
+}
+
+impl Remembered {
+    pub fn read(path: &Path) -> anyhow::Result<Remembered> {
+        let file = Layout::in_directory(&path.join(TARGET)).config;
+        if !file.exists() {
+            return Ok(Remembered::default());
+        }
+        let text = std::fs::read_to_string(&file).with_context(|| cannot("read", &file))?;
+        let agent = Config::parse(&text, &file, &|_| Some("unused".to_owned()))?.agent;
+        Ok(Remembered {
+            target: agent.as_ref().and_then(|agent| agent.postgres()).cloned(),
+            has_open_types: Layout::in_directory(path).secret(TYPES)?.as_deref() == Some(OPEN),
+            is_running: File::open(path).is_ok_and(|directory| directory.try_lock().is_err()),
+        })
+    }
 }
 
 impl StateDir {
@@ -111,16 +143,9 @@ impl StateDir {
         &self.layout.config
     }
 
-    /// The entries of `--include` and `--exclude` with which `mirror` last ran.
-    pub fn mirror_filters(&self) -> anyhow::Result<Vec<String>> {
-        let file = Layout::in_directory(&self.path.join(TARGET)).config;
-        if !file.exists() {
-            return Ok(Vec::new());
-        }
-        let text = std::fs::read_to_string(&file).with_context(|| cannot("read", &file))?;
-        let agent = Config::parse(&text, &file, &|_| Some("unused".to_owned()))?.agent;
-        let target = agent.as_ref().and_then(|agent| agent.postgres());
-        Ok(target.map(|it| [&it.include[..], &it.exclude].concat()).unwrap_or_default())
+    /// Whether the mirror's types are still to be chosen, because the source had no table to choose them by.
+    pub fn set_types_open(&self, is_open: bool) -> anyhow::Result<()> {
+        self.layout.write_secret(TYPES, if is_open { OPEN } else { "chosen" })
     }
 
     /// Writes the configuration of the source's agent and the coordinator. The target's agent is their log reader.

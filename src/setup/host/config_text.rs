@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use plimsoll_node::config::{
-    Encryption, PostgresConfig, PostgresServerConfig, ServerConfig, TlsMode,
+    Encryption, PostgresConfig, PostgresServerConfig, ServerConfig, TlsMode, UnfitValues,
 };
 
 use super::address::Address;
@@ -189,15 +189,24 @@ pub(crate) fn postgres(config: &PostgresConfig, password: &str) -> String {
         "" => String::new(),
         prefix => format!("schema_prefix = {}\n", string(prefix)),
     };
+    let unfit = match config.unfit_values {
+        UnfitValues::Stop => "",
+        UnfitValues::Replace => "unfit_values = \"replace\"\n",
+    };
+    let types = [("types", &config.types), ("source_types", &config.source_types)];
+    let types = types.iter().filter(|(_, all)| !all.is_empty()).map(|(section, all)| {
+        format!("\n[agent.postgres.{section}]\n{}", toml::to_string(all).expect("text for text"))
+    });
     format!(
         "\n[agent.postgres]\nhost = {host}\nport = {port}\ndatabase = {database}\n{tls}user = {user}\n\
-         {password}{prefix}{tables}",
+         {password}{prefix}{tables}{unfit}{types}",
         host = string(&connection.host),
         port = connection.port,
         database = string(database),
         tls = copied_keys(connection),
         user = string(&connection.user),
         tables = tables.concat(),
+        types = types.collect::<String>(),
     )
 }
 

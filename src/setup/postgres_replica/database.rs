@@ -2,6 +2,7 @@
 
 use plimsoll_mysql_backend::feed::snapshot::export::REQUIRED;
 use plimsoll_mysql_to_postgres::connect::Session;
+use plimsoll_mysql_to_postgres::detach::Report;
 use plimsoll_mysql_to_postgres::layout::Selection;
 use plimsoll_mysql_to_postgres::store::{self, Catalog, Owner};
 use plimsoll_node::config::{PostgresConfig, ServerConfig, TlsMode};
@@ -77,6 +78,28 @@ impl Database {
         tables: &Tables,
         password: &GivenPassword<'_>,
     ) -> anyhow::Result<Database> {
+        let (config, session, certificates) = Database::connect(url, tables, password).await?;
+        Database::examine(config, &session, certificates).await
+    }
+
+    /// As [`Database::inspect`], but a database that is detached gives the report of that.
+    pub async fn inspect_or_report(
+        url: &PostgresUrl,
+        tables: &Tables,
+        password: &GivenPassword<'_>,
+    ) -> anyhow::Result<Result<Database, Report>> {
+        let (config, session, certificates) = Database::connect(url, tables, password).await?;
+        match Report::stored(&session).await.map_err(|error| refused(&error))? {
+            Some(report) => Ok(Err(report)),
+            None => Database::examine(config, &session, certificates).await.map(Ok),
+        }
+    }
+
+    async fn connect(
+        url: &PostgresUrl,
+        tables: &Tables,
+        password: &GivenPassword<'_>,
+    ) -> anyhow::Result<(PostgresConfig, Session, ServerCertificates)> {
         let certificates = ServerCertificates::read(&url.login)?;
         let mut config = PostgresConfig {
             connection: (*url.login).clone(),
@@ -90,6 +113,14 @@ impl Database {
             max_copy_rate: None,
         };
         let session = log_in(&mut config, url, password).await?;
+        Ok((config, session, certificates))
+    }
+
+    async fn examine(
+        config: PostgresConfig,
+        session: &Session,
+        certificates: ServerCertificates,
+    ) -> anyhow::Result<Database> {
         let facts = "SELECT has_database_privilege(current_database(), 'CREATE'), \
             format('GRANT CREATE ON DATABASE %I TO %I', current_database(), current_user), \
             current_setting('is_superuser')::bool, current_setting('listen_addresses')";
@@ -100,7 +131,7 @@ impl Database {
                 format!("the role cannot create schemas: as the database's owner, run `{grant}`");
             return Err(server_refused(clean(&text)).into());
         }
-        let owner = store::owner(&session).await;
+        let owner = store::owner(session).await;
         let owner =
             owner.map_err(|error| refused(&error.during("read the database's schema plimsoll")))?;
         let (is_superuser, listen_addresses) = (row.try_get(2)?, row.try_get(3)?);

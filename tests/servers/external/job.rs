@@ -89,6 +89,7 @@ impl Job {
             command.args(["--mount", "sh", "-c", &script, PLIMSOLL]);
         }
         command.args(&self.arguments).env_clear().env("HOME", self.home.path());
+        command.current_dir(self.home.path());
         command.envs([("PLIMSOLL_PASSWORD", PASSWORD), ("PGPASSWORD", Standalone::PASSWORD)]);
         command.envs(std::env::var_os("PLIMSOLL_LOG").map(|filter| ("PLIMSOLL_LOG", filter)));
         command.envs(self.environment.iter().cloned());
@@ -152,6 +153,19 @@ impl Job {
     pub fn ids(&self) -> Result<Vec<String>> {
         let ids = self.changes()?.into_iter().filter_map(|change| change["after"]["id"].as_u64());
         Ok(ids.map(|id| id.to_string()).collect())
+    }
+
+    /// Waits until it ends without an error. Returns what this run has printed to standard output.
+    pub async fn finishes(&mut self) -> Result<String> {
+        let (code, printed) =
+            (self.ended().await?, fs::read_to_string(self.file("out", self.runs))?);
+        ensure!(code == Some(0), "{code:?}: {printed}{}", self.said());
+        Ok(printed)
+    }
+
+    /// A file in its working directory.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.home.path().join(name)
     }
 
     async fn ended(&mut self) -> Result<Option<i32>> {

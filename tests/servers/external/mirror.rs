@@ -30,7 +30,9 @@ async fn a_target_without_a_log_is_verified_and_detached(_: Flavor) -> Result<()
     ensure!(!status["alarms"].to_string().contains("target"), "{status}");
     plimsoll(&["verify", "--config", &config]).await?;
     plimsoll(&["member", "rebuild", "target", "--yes", "--config", &config]).await?;
-    let said = plimsoll(&["detach", "target", "--yes", "--config", &config]).await?;
+    let file = mirror.path("left.sql").display().to_string();
+    let said =
+        plimsoll(&["detach", "target", "--yes", "--config", &config, "--sql-file", &file]).await?;
     ensure!(said.contains("is detached") && said.contains("stop `plimsoll mirror`"), "{said}");
     Ok(())
 }

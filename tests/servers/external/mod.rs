@@ -8,6 +8,7 @@ mod debezium;
 mod destinations;
 mod labels;
 mod failovers;
+mod finish;
 mod from;
 mod generated;
 mod job;
@@ -21,10 +22,13 @@ mod scope;
 mod server;
 mod small_disk;
 mod stalled;
+mod target;
+mod types;
 mod unlogged;
 mod unusual_ddl;
 mod until;
 mod urls;
+mod wagtail;
 mod workload;
 
 /// Makes each `async fn(Kind) -> Result<()>` a test on MariaDB, MySQL and MySQL 5.7.

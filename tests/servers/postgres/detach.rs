@@ -39,6 +39,12 @@ fn has_all(text: &str, lines: &[&str]) -> Result<()> {
     Ok(())
 }
 
+/// Runs `detach pg1`, which writes its SQL file into the playground's directory.
+async fn detach(play: &Playground, more: &[&str]) -> Result<String> {
+    let file = play.home().join("left.sql").display().to_string();
+    subcommand(play, &[&["detach", "pg1", "--yes", "--sql-file", &file], more].concat()).await
+}
+
 async fn takes_writes(owner: &Client) -> Result<()> {
     let insert = "SET TimeZone=UTC; INSERT INTO d.users (mail) VALUES ('new') \
         RETURNING id, word, amount, bits, bytes, day, span, since, seen IS NULL; \
@@ -46,7 +52,8 @@ async fn takes_writes(owner: &Client) -> Result<()> {
     let new = r"4|it's \|-1.50|101|\xff00|-infinity|-100:00:00|2020-01-01 00:00:00+00|f";
     expect(owner, insert, &[new, "51"]).await?;
     let twice = rows(owner, "INSERT INTO d.users (mail) VALUES ('a')").await.err();
-    has_all(&format!("{twice:?}"), &["users_mail_key"])
+    let orphan = rows(owner, "INSERT INTO d.orders (buyer) VALUES (99)").await.err();
+    has_all(&format!("{twice:?} {orphan:?}"), &["users_mail_key", "\"bought\""])
 }
 
 async fn follow_next_steps(play: &Playground, said: &str) -> Result<()> {
@@ -91,24 +98,26 @@ async fn a_detached_database_is_standalone(flavor: Flavor) -> Result<()> {
     expect(&owner, "DROP VIEW d.progress; SELECT count(*) FROM pg_sequences", &["0"]).await?;
 
     sql::run(&source, &["INSERT INTO d.orders (id, buyer) VALUES (50, 2)"]).await?;
-    let said = subcommand(&play, &["detach", "pg1", "--yes"]).await?;
+    let said = detach(&play, &[]).await?;
     let lines = [
         "it has every transaction that the source had committed",
         "AUTO_INCREMENT columns: d.full_up.id (",
         "defaults: d.users.random (",
-        "foreign keys: d.orders.bought",
+        "foreign keys: 1",
         "CHECK constraints of tables: d.orders",
         "expressions of generated columns: d.orders.twice",
-        "ON UPDATE CURRENT_TIMESTAMP: d.users.seen",
+        "ON UPDATE CURRENT_TIMESTAMP: 1",
         "indexes: d.orders.words",
         "case-insensitive collations of tables: d.orders, d.users",
         "views: d.buyers",
-        "triggers of tables: d.orders",
+        "triggers: d.counted",
         "stored routines: d.tidy",
         "excluded tables: d.skipped",
         "`plimsoll member remove pg1`",
     ];
     has_all(&said, &lines)?;
+    let left = std::fs::read_to_string(play.home().join("left.sql"))?;
+    has_all(&left, &["SET NEW.n=1", "DELETE FROM skipped", "FULLTEXT KEY `words`"])?;
     takes_writes(&owner).await?;
     let ours = "SELECT relname FROM pg_class WHERE relnamespace='plimsoll'::regnamespace \
                 UNION ALL SELECT proname FROM pg_proc WHERE pronamespace='plimsoll'::regnamespace";
@@ -119,10 +128,7 @@ async fn a_detached_database_is_standalone(flavor: Flavor) -> Result<()> {
         .await?;
     play.restart("pg1-agent").await?;
     pg.alarm("PLM566").await?;
-    has_all(
-        &subcommand(&play, &["detach", "pg1", "--yes"]).await?,
-        &["pg1 was already detached", "views: d.buyers"],
-    )?;
+    has_all(&detach(&play, &[]).await?, &["pg1 was already detached", "views: d.buyers"])?;
     expect(
         &owner,
         "SELECT id FROM d.orders ORDER BY id; SELECT to_regclass('d.later')",
@@ -144,10 +150,7 @@ async fn force_detaches_without_the_source(flavor: Flavor) -> Result<()> {
         &format!("{refused:?}"),
         &["cannot tell whether the replica has caught up", "--force"],
     )?;
-    has_all(
-        &subcommand(&play, &["detach", "pg1", "--yes", "--force"]).await?,
-        &["warning: the source did not answer"],
-    )?;
+    has_all(&detach(&play, &["--force"]).await?, &["warning: the source did not answer"])?;
     let owner = play.pg1().connect(Role::Owner).await?;
     expect(&owner, "INSERT INTO d.t DEFAULT VALUES RETURNING id", &["8"]).await?;
     play.end().await
@@ -167,15 +170,14 @@ async fn force_detaches_a_replica_that_is_behind(flavor: Flavor) -> Result<()> {
     let admin = play.pg1().connect(Role::Superuser).await?;
     rows(&admin, "BEGIN; LOCK d.held").await?;
     sql::run(&play.source()?, &["INSERT INTO d.held VALUES (1)"]).await?;
-    let detach = ["detach", "pg1", "--yes", "--wait", "1", "--force"];
-    let refused = subcommand(&play, &detach[..5]).await.err();
+    let refused = detach(&play, &["--wait", "1"]).await.err();
     has_all(&format!("{refused:?}"), &["PLM567", "the replica is at LSN"])?;
     rows(&admin, "COMMIT").await?;
     sql::run(&play.source()?, &["INSERT INTO d.t VALUES (0x00)"]).await?;
     play.pg1().alarm("PLM561").await?;
-    let refused = subcommand(&play, &detach[..5]).await.err();
+    let refused = detach(&play, &["--wait", "1"]).await.err();
     has_all(&format!("{refused:?}"), &["PLM567", "tables have stopped (d.t)"])?;
-    let said = subcommand(&play, &detach).await?;
+    let said = detach(&play, &["--wait", "1", "--force"]).await?;
     has_all(
         &said,
         &[

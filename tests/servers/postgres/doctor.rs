@@ -74,7 +74,7 @@ async fn its_advice_lets_the_first_copy_succeed(flavor: Flavor) -> Result<()> {
         "d.keyless.xmin becomes xmin_",
         "column d.t.note: text cannot hold the value of 2 rows, such as text with a NUL character in row (id=2)",
         "column d.t.day: date cannot hold the value of 1 row, such as the date 2020-02-31 in row (id=3)",
-        "the number 2 in row (id=3) | under [agent.postgres.types], add \"d.t.flag\" = \"numeric\"",
+        "the number 2 in row (id=3) | under [agent.postgres.types], add \"d.t.flag\" = \"smallint\"",
     ];
     let findings = expect(&play, false, &lines).await?;
     ensure!(

@@ -38,6 +38,8 @@ const APPLICATIONS: [&str; 13] = [
     "waitress==3.*",
 ];
 const DJANGO: &str = "Django==5.2.*";
+/// The application that tests/servers/external moves to PostgreSQL.
+const WAGTAIL: [&str; 4] = [DJANGO, "mysqlclient==2.*", "psycopg[binary]==3.*", "wagtail==8.*"];
 /// Object storage that speaks S3, for the archive's tests: the one checks signatures, the other keeps to
 /// conditions.
 const STORAGE: [&str; 2] = ["nanio==0.1.7", "localbucket==1.2.1"];
@@ -59,8 +61,12 @@ const MARK: &str = "plimsoll-has-all";
 /// # Errors
 /// What could not be done.
 pub fn install(cache: &Path) -> Result<()> {
-    for (name, libraries) in [("python", &PYTHON[..]), ("orm", &ORM[..]), ("storage", &STORAGE[..])]
-    {
+    for (name, libraries) in [
+        ("python", &PYTHON[..]),
+        ("orm", &ORM[..]),
+        ("storage", &STORAGE[..]),
+        ("wagtail", &WAGTAIL[..]),
+    ] {
         once(cache, name, &libraries.join("\n"), |place, log| python(place, log, libraries))?;
     }
     once(cache, "applications", &APPLICATIONS.join("\n"), applications)?;

@@ -52,6 +52,7 @@ pub(super) struct Status {
     log: LogStatus,
     certificates: Vec<CertificateStatus>,
     /// At an external source: milliseconds since its last write arrived. A provider's heartbeats do not count.
+    /// At a PostgreSQL replica: since a write last changed its tables.
     #[serde(skip_serializing_if = "Option::is_none")]
     quiet_ms: Option<u64>,
 }

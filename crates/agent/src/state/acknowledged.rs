@@ -26,6 +26,7 @@ pub(crate) struct AckState {
     #[serde(skip)]
     pub received: Option<(Instant, Lsn)>,
     /// At an external source: when its last write arrived, or else when the epoch began. A provider's own do not count.
+    /// At a PostgreSQL replica: when a write last changed its tables.
     #[serde(skip)]
     pub client_write: Option<Instant>,
     /// The binlog file that capture reads.

@@ -58,7 +58,7 @@ pub mod xa_branches;
 
 pub use committed::{Committed, Step};
 pub use definitions::{
-    Answer, Ask, Checker, Comparison, Definitions, Question, Tracked, add_known_labels,
+    Answer, Ask, Checker, Comparison, Definitions, HIDDEN_OBJECTS, Question, Tracked, add_known_labels,
     await_definitions, is_partial, missing_generated, redefined_in_backlog, to_records,
 };
 pub use encoder::{Content, Encoder};

@@ -42,7 +42,7 @@ pub use packed::PackedRows;
 pub use parents::check_parents;
 pub(crate) use plimsoll_mysql::sql::quoted;
 pub use prepared::prepared_at;
-pub(crate) use privileges::may_select;
+pub(crate) use privileges::{hides_in, may_select};
 pub use privileges::{hides_objects, unreadable_views};
 pub use programs::Program;
 pub(crate) use programs::ProgramKind;

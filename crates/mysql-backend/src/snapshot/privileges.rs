@@ -26,6 +26,16 @@ impl Grants {
         lines.into_iter().any(|(list, _)| lists(list, privilege))
     }
 
+    /// Whether a line grants the privilege on exactly this database.
+    fn is_granted_in(&self, privilege: &str, database: &str) -> bool {
+        // `_` and `%` may be escaped.
+        let on = format!(" ON {}.* TO ", quoted(database));
+        self.0.iter().map(|line| line.replace('\\', "")).any(|line| {
+            let grant = line.strip_prefix("GRANT ").and_then(|rest| rest.split_once(&on));
+            grant.is_some_and(|(list, _)| lists(list, privilege))
+        })
+    }
+
     pub fn has_revokes(&self) -> bool {
         self.0.iter().any(|line| line.starts_with("REVOKE "))
     }
@@ -115,6 +125,17 @@ pub async fn hides_objects(session: &mut Session, privilege: &str) -> Result<boo
         "SELECT DISTINCT name FROM ({holders}) holders WHERE name NOT IN {SYSTEM_DATABASES}"
     );
     Ok(session.rows(sql).await?.iter().any(|row| revoked.contains(&text(row, 0))))
+}
+
+/// The same for one database. Only a global SELECT shows the routines of other accounts.
+pub(crate) async fn hides_in(
+    session: &mut Session,
+    privilege: &str,
+    database: &str,
+) -> Result<bool, Error> {
+    let grants = Grants::read(session).await?;
+    let is_global = grants.is_global(privilege) && !grants.revoked_in(privilege).contains(database);
+    Ok(!is_global && (privilege == "SELECT" || !grants.is_granted_in(privilege, database)))
 }
 
 #[cfg(test)]

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use plimsoll_mysql_backend::feed::snapshot::export::Export;
 
-use crate::Error;
 use crate::layout::{Layout, Selection};
 use crate::schema::{
     self, Context, ForeignKey, Lost, Schema, Table, TableName, is_system_database,
 };
 use crate::store::Catalog;
+use crate::{Error, advice};
 
 /// The schema that a snapshot has.
 ///
@@ -34,10 +34,8 @@ pub(super) fn read(
         if exported.changing {
             changing.insert(name.clone());
         } else if let Some(why) = table.stale.as_ref().filter(|_| selection.replicates(&table)) {
-            refusals.insert(
-                name.clone(),
-                format!("table {name} cannot be copied: {why}. Add it to agent.postgres.exclude"),
-            );
+            let fix = advice::exclude(Some(&name));
+            refusals.insert(name.clone(), format!("table {name} cannot be copied: {why}; {fix}"));
         }
         schema.tables.insert(name, table);
     }

@@ -221,7 +221,8 @@ impl Applier {
             self.copier.forget_setbacks(summary);
         }
         let (at, has_advanced) = (replica.position, replica.position != checkpoint.position);
-        if !replica.in_transaction && has_advanced {
+        let has_changes = replica.in_transaction;
+        if !has_changes && has_advanced {
             // No row has changed, so a crash that loses this loses nothing.
             replica.session.batch_execute("BEGIN; SET LOCAL synchronous_commit=off").await?;
             replica.in_transaction = true;
@@ -248,6 +249,7 @@ impl Applier {
         self.status.send_modify(|status| {
             status.applied = applied.filter(|_| summary.is_complete && different.0.is_empty());
             status.needed = needed;
+            status.changed = has_changes.then(Instant::now).or(status.changed);
             status.stale.clone_from(&summary.stale);
             status.stopped = summary.alarm(self.copier.obstacle(summary));
             status.error.take_if(|_| has_advanced);

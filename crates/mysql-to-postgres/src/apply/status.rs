@@ -24,6 +24,8 @@ pub struct Status {
     pub copying: Option<Seeding>,
     /// Since this applier started.
     pub tables_copied: u64,
+    /// When it last committed a change of rows or definitions, or else when it connected.
+    pub changed: Option<Instant>,
     /// PostgreSQL's version, once it is known.
     pub version: Option<String>,
 }

@@ -8,6 +8,7 @@ use plimsoll_node::token::AppliedTables;
 
 use super::replica::Replica;
 use super::source::needs_zone;
+use crate::advice;
 use crate::schema::{Cause, Table, TableName};
 use crate::store::Catalog;
 
@@ -164,8 +165,11 @@ impl Summary {
         let tables = || notable.iter().filter_map(|name| replicated(replica, name));
         for table in tables() {
             let (name, why) = (&table.name, table.why_stale().unwrap_or_default());
-            let rebuild =
-                || format!("`plimsoll member rebuild {member} --table {name}` copies it again");
+            let rebuild = || {
+                let name = advice::shell_word(&name.to_string());
+                advice::command(&format!("member rebuild {member} --table {name}"))
+                    + " copies it again"
+            };
             match cause(table) {
                 Some(Cause::Unknown) => stale.push(format!("{name} ({why})")),
                 Some(Cause::Value) => unfit.push(why.to_owned()),

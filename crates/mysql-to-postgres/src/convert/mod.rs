@@ -8,6 +8,7 @@ mod row;
 mod temporal;
 
 use std::io::Write;
+use std::net::IpAddr;
 
 use plimsoll_mysql::changes::Value;
 use plimsoll_mysql_backend::feed::sql::{address, uuid};
@@ -107,7 +108,10 @@ fn number_text(text: &str, kind: &Kind, to: Type, out: &mut Vec<u8>) -> Result<(
     let number = i128::from_str_radix(text, if is_bits { 2 } else { 10 })
         .ok()
         .filter(|number| range.contains(number));
-    let number = number.ok_or_else(|| unfit(format!("the number {text}"), Type::Numeric(None)))?;
+    let usual = Some(Type::of(kind))
+        .filter(|usual| matches!(usual, Type::Smallint | Type::Integer | Type::Bigint));
+    let too_large = || unfit(format!("the number {text}"), usual.unwrap_or(Type::Numeric(None)));
+    let number = number.ok_or_else(too_large)?;
     write(out, format_args!("{number}"));
     Ok(())
 }
@@ -124,7 +128,10 @@ fn string(text: &str, kind: &Kind, to: Type, out: &mut Vec<u8>) -> Result<(), Un
         Type::Uuid if !is_uuid(text) => {
             return Err(unfit("text that is not a UUID in lower case", Type::Text));
         }
-        Type::Text | Type::Uuid => {}
+        Type::Inet if !text.parse::<IpAddr>().is_ok_and(|ip| ip.to_string() == text) => {
+            return Err(unfit("text that is not an IP address in its shortest form", Type::Text));
+        }
+        Type::Text | Type::Uuid | Type::Inet => {}
         _ => return Err(unexpected()),
     }
     out.extend_from_slice(text.as_bytes());
@@ -219,6 +226,8 @@ mod tests {
             (r#"["\u0000"]"#, &Kind::Json, Type::Jsonb, Err(Type::Text)),
             (r#"["\\u0000"]"#, &Kind::Json, Type::Jsonb, Ok(r#"["\\u0000"]"#)),
             (r#"[{"a":1,"a":2}]"#, &text, Type::Jsonb, Err(Type::Text)),
+            ("::ffff:10.0.0.1", &text, Type::Inet, Ok("::ffff:10.0.0.1")),
+            ("2001:DB8:0::1", &text, Type::Inet, Err(Type::Text)),
             ("{", &text, Type::Jsonb, Err(Type::Text)),
             ("0C0D0E0F-0A0B-0809-8607-000102030405", &text, Type::Uuid, Err(Type::Text)),
         ] {

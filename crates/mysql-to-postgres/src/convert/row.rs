@@ -5,6 +5,7 @@ use plimsoll_mysql::changes::Value;
 
 use super::replace::{Replacements, replacement};
 use super::{Unfit, convert};
+use crate::advice;
 use crate::layout::Layout;
 use crate::schema::Table;
 
@@ -118,14 +119,13 @@ impl Converter<'_> {
         let (column, kind, key) =
             (&table.columns[at].name, layout.columns[at].kind, self.key(values));
         let replace =
-            if is_replaceable { "set agent.postgres.unfit_values = \"replace\" or " } else { "" };
-        let setting = serde_json::Value::from(format!("{}.{column}", table.name));
+            if is_replaceable { format!("{}, or ", advice::replace()) } else { String::new() };
         let fix = match unfit.better {
-            Some(better) => format!("add {setting} = \"{better}\" under [agent.postgres.types]"),
-            None => "add the table to agent.postgres.exclude".to_owned(),
+            Some(better) => advice::store_as(&format!("{}.{column}", table.name), better),
+            None => advice::exclude(Some(&table.name)),
         };
         format!(
-            "table {}, row ({key}), column {column}: PostgreSQL's {kind} cannot hold {}. Correct the row at the source, or {replace}{fix} and restart the agent",
+            "table {}, row ({key}), column {column}: PostgreSQL's {kind} cannot hold {}. Correct the row at the source, or {replace}{fix}",
             table.name, unfit.why
         )
     }

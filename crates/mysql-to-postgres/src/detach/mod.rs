@@ -1,13 +1,19 @@
-//! Turns a replica into a standalone database, for `plimsoll detach NAME`. All of it is one transaction.
+//! Turns a replica into a standalone database, for `plimsoll detach NAME` and `mirror --finish`. All of it is one transaction.
 //!
-//! `steps` has the statements that let applications write to a table. An `Omission` is what they do not carry over.
+//! `steps` and `foreign_keys` have the statements that let applications write to the tables. What they do not carry over
+//! are `omissions`, and the source's `objects`. A `script` lists both for a person.
 
+mod foreign_keys;
+mod objects;
+mod omissions;
+mod script;
 mod steps;
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use plimsoll_mysql_backend::feed::Ask;
 use plimsoll_mysql_backend::feed::snapshot::export::Export;
 use plimsoll_node::explain::{Code, Coded};
 use schemars::JsonSchema;
@@ -15,14 +21,16 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use wal::Lsn;
 
+use self::objects::Objects;
+use self::omissions::Omission;
 use self::steps::{Original, Step};
-use crate::Error;
 use crate::apply::definitions::schema_of;
 use crate::connect::Session;
 use crate::layout::{Layout, Selection};
 use crate::member::{Member, applied, copying, settled};
-use crate::schema::{IndexKind, Kind, Table};
+use crate::schema::{Table, TableName};
 use crate::store::{self, Catalog, detached, findings};
+use crate::{Error, advice};
 
 const POLL: Duration = Duration::from_millis(50);
 const WAIT_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -73,6 +81,22 @@ pub struct Report {
     pub created: BTreeMap<String, u64>,
     /// The names of what was not carried over, by kind.
     pub not_carried_over: BTreeMap<String, Vec<String>>,
+    /// Why that list may be incomplete.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+    /// The text of an SQL file with the definitions of what was not carried over.
+    #[serde(default)]
+    pub sql: String,
+}
+
+impl Report {
+    /// That of an earlier request, if the database is detached.
+    pub async fn stored(session: &Session) -> Result<Option<Report>, Error> {
+        let Some(report) = detached::report(session).await? else { return Ok(None) };
+        let report = serde_json::from_str(&report)
+            .map_err(|error| refused(format!("plimsoll.detached is corrupt: {error}")))?;
+        Ok(Some(Report { repeated: true, ..report }))
+    }
 }
 
 fn refused(why: impl std::fmt::Display) -> Error {
@@ -83,19 +107,18 @@ fn refused(why: impl std::fmt::Display) -> Error {
 ///
 /// # Errors
 /// Tables wait for a copy, the replica has not caught up, or a statement has failed.
-pub async fn detach(member: &Member, request: &Request) -> Result<Report, Error> {
+pub async fn detach(member: &Member, request: &Request, ask: Ask) -> Result<Report, Error> {
     let session = Box::pin(Session::connect(&member.config)).await?;
-    if let Some(report) = detached::report(&session).await? {
-        let report = serde_json::from_str(&report)
-            .map_err(|error| refused(format!("plimsoll.detached is corrupt: {error}")))?;
-        return Ok(Report { repeated: true, ..report });
+    if let Some(report) = Report::stored(&session).await? {
+        return Ok(report);
     }
     member.check_owner(&session).await?;
     if let Some((schema, table)) =
         findings::different(&session).await?.first().filter(|_| !request.force)
     {
         return Err(refused(format!(
-            "verify has found a difference in {schema}.{table}; copy it again with `plimsoll member rebuild --table`, or pass --force"
+            "verify has found a difference in {schema}.{table}; copy it again with {}, or pass --force to `plimsoll detach`",
+            advice::command(&format!("member rebuild {} --table DATABASE.TABLE", member.name))
         )));
     }
     let export = Box::pin(catch_up(member, &session, request)).await?;
@@ -103,19 +126,19 @@ pub async fn detach(member: &Member, request: &Request) -> Result<Report, Error>
     detached::announce(&session).await?;
     store::lock(&session).await?;
     session.batch_execute(BEGIN).await?;
-    let report = Box::pin(convert(member, &session, export.as_deref(), request.force))
+    let report = Box::pin(convert(member, &session, export.as_deref(), request.force, ask))
         .await
         .map_err(|error| match &error {
-            Error::Server { state, .. } if state == "53200" => {
-                refused(format!("{error}; raise max_locks_per_transaction"))
-            }
-            Error::Server { .. } => refused(error),
-            _ => error,
-        })?;
+        Error::Server { state, .. } if state == "53200" => {
+            refused(format!("{error}; raise max_locks_per_transaction"))
+        }
+        Error::Server { .. } => refused(error),
+        _ => error,
+    })?;
     if report.coverage == Coverage::Behind && !request.force {
         return Err(refused(
-            "the source has taken writes meanwhile; stop them and detach again. --force detaches it with the \
-             transactions that it has",
+            "the source has taken writes meanwhile; stop them, and repeat the command. `plimsoll detach --force` \
+             detaches it with the transactions that it has",
         ));
     }
     session.batch_execute("COMMIT").await?;
@@ -176,80 +199,145 @@ async fn convert(
     session: &Session,
     export: Option<&Export>,
     force: bool,
+    ask: Ask,
 ) -> Result<Report, Error> {
     let (lsn, catalog) =
         (complete_position(member, session, force).await?, Catalog::read(session).await?);
     let selection = Selection::new(&member.config);
-    let shown = export.and_then(|export| schema_of(export, &selection).ok()).unwrap_or_default();
-    let definitions: BTreeMap<_, _> = export
-        .iter()
-        .flat_map(|export| &export.tables)
-        .map(|one| {
-            (
-                shown.context.table_name(&one.database, &one.name),
-                String::from_utf8_lossy(&one.definition.0),
-            )
-        })
-        .collect();
-    let mut report = Report {
-        database: member.config.database.clone(),
-        lsn,
-        coverage: Coverage::Unknown,
-        repeated: false,
+    let databases = databases(&catalog, &selection);
+    let objects = Objects::read(export.map(|_| ask), &databases).await;
+    let mut work = Work {
+        session,
         created: [("tables".to_owned(), catalog.layouts.len() as u64)].into(),
-        not_carried_over: BTreeMap::new(),
+        omitted: omissions::of_schema(&catalog, &databases),
     };
-    let mut omitted = schema_omissions(&catalog, export);
-    let stopped: Vec<_> = catalog
-        .stale(&selection)
-        .map(|table| ("later changes of stopped tables", table.name.to_string()))
-        .collect();
-    omitted.extend(stopped.iter().cloned());
-    for (name, layout) in &catalog.layouts {
-        // A stopped table may have had DDL since.
-        let fits = |table: &&Table| {
-            Layout::of(table, &selection).is_ok_and(|own| own.has_same_rows(layout))
-        };
-        let table = catalog
-            .schema
-            .tables
-            .get(name)
-            .filter(|table| table.why_stale().is_none() || fits(table));
-        let Some(table) = table else { continue };
-        let original = Original {
-            table,
-            shown: shown.tables.get(name),
-            sql: definitions.get(name).map(|sql| &**sql),
-        };
-        omitted.extend(table_omissions(original));
-        for step in steps::of(session, original, layout).await? {
-            match run(session, &step).await? {
-                Ok(()) => *report.created.entry(step.kind.to_owned()).or_default() += 1,
-                Err(why) => omitted.push((step.kind, format!("{} ({why})", step.name))),
-            }
-        }
-    }
-    for (kind, name) in omitted {
-        report.not_carried_over.entry(kind.to_owned()).or_default().push(name);
-    }
+    let stopped: Vec<&TableName> = catalog.stale(&selection).map(|table| &table.name).collect();
+    let late = stopped.iter().map(|name| Omission::new("later changes of stopped tables", name));
+    work.omitted.extend(late);
+    work.omitted.extend(objects.omissions(&catalog, export));
+    let limits = Box::pin(work.tables(&catalog, &selection, export)).await?;
+    let mut coverage = Coverage::Unknown;
     if let Some(export) = export {
-        let written = member.log.written().map_or(lsn, |last| last.lsn);
         let has_all = stopped.is_empty()
             && member.compare(lsn, export).await? != Ordering::Less
-            && member.same_data(lsn, written).await?;
-        report.coverage = if has_all { Coverage::Complete } else { Coverage::Behind };
+            && !member.has_later_writes(lsn, &catalog).await?;
+        coverage = if has_all { Coverage::Complete } else { Coverage::Behind };
     }
+    let mut not_carried_over = BTreeMap::<String, Vec<String>>::new();
+    for one in &work.omitted {
+        not_carried_over.entry(one.kind.to_owned()).or_default().push(one.title());
+    }
+    let database = member.config.database.clone();
+    let report = Report {
+        sql: script::text(&database, &objects.warnings, &work.omitted, &limits),
+        database,
+        lsn,
+        coverage,
+        repeated: false,
+        created: work.created,
+        not_carried_over,
+        warnings: objects.warnings,
+    };
     session.batch_execute(&session.own(UNINSTALL)).await?;
     detached::mark(session, &member.name, &serde_json::to_string(&report).map_err(refused)?)
         .await?;
     Ok(report)
 }
 
-/// The inner error says why PostgreSQL cannot have this object.
-async fn run(session: &Session, step: &Step) -> Result<Result<(), String>, Error> {
+/// The source's databases that are being moved, even if they have only views or routines.
+fn databases(catalog: &Catalog, selection: &Selection) -> BTreeSet<String> {
+    let is_selected = |database: &&String| {
+        selection.wants(&TableName { database: (*database).clone(), name: String::new() })
+    };
+    let whole = catalog.schema.context.databases.keys().filter(is_selected);
+    whole.chain(catalog.layouts.keys().map(|name| &name.database)).cloned().collect()
+}
+
+/// What the steps have done so far.
+struct Work<'a> {
+    session: &'a Session,
+    created: BTreeMap<String, u64>,
+    omitted: Vec<Omission>,
+}
+
+impl Work<'_> {
+    /// Returns the statements that would limit new values as the source's types do.
+    async fn tables(
+        &mut self,
+        catalog: &Catalog,
+        selection: &Selection,
+        export: Option<&Export>,
+    ) -> Result<Vec<String>, Error> {
+        let shown = export.and_then(|export| schema_of(export, selection).ok()).unwrap_or_default();
+        let exported = export.iter().flat_map(|export| &export.tables);
+        let definitions: BTreeMap<_, _> = exported
+            .map(|one| {
+                let name = catalog.schema.context.table_name(&one.database, &one.name);
+                (name, String::from_utf8_lossy(&one.definition.0))
+            })
+            .collect();
+        let mut originals = BTreeMap::new();
+        for (name, layout) in &catalog.layouts {
+            // A stopped table may have had DDL since.
+            let fits = |table: &&Table| {
+                table.why_stale().is_none()
+                    || Layout::of(table, selection).is_ok_and(|own| own.has_same_rows(layout))
+            };
+            let Some(table) = catalog.schema.tables.get(name).filter(fits) else { continue };
+            let original = Original {
+                table,
+                layout,
+                shown: shown.tables.get(name),
+                sql: definitions.get(name).map(|sql| &**sql),
+                is_djangos: catalog.is_djangos(&name.database),
+            };
+            self.omitted.extend(omissions::of_table(original));
+            for step in steps::of(self.session, original).await? {
+                self.run(original.lines(&step.part), step).await?;
+            }
+            originals.insert(name, original);
+        }
+        // They need the unique keys of all tables.
+        for child in originals.values() {
+            for key in &child.table.foreign_keys {
+                let (add, validate) = foreign_keys::steps(*child, key, originals.get(&key.parent));
+                if self.run(child.lines(&key.name), add).await? {
+                    self.validate(validate).await?;
+                }
+            }
+        }
+        let schemas: BTreeSet<&str> = catalog.layouts.values().map(|it| &*it.schema).collect();
+        if let Some(step) = steps::search_path(self.session, &schemas).await? {
+            self.run(String::new(), step).await?;
+        }
+        Ok(originals.into_values().filter_map(omissions::limits).collect())
+    }
+
+    /// Returns whether the object was created. Otherwise `definition` is left for a person.
+    async fn run(&mut self, definition: String, step: Step) -> Result<bool, Error> {
+        let Some(why) = attempt(self.session, &step).await? else {
+            *self.created.entry(step.kind.to_owned()).or_default() += 1;
+            return Ok(true);
+        };
+        self.omitted.push(Omission::new(step.kind, step.name).because(why).defined(definition));
+        Ok(false)
+    }
+
+    /// The source may have rows without a parent, or ones that match it only under its collation.
+    async fn validate(&mut self, step: Step) -> Result<(), Error> {
+        if let Some(why) = attempt(self.session, &step).await? {
+            let omission = Omission::new(step.kind, step.name).because(why);
+            self.omitted.push(Omission { statement: step.sql.ok(), ..omission });
+        }
+        Ok(())
+    }
+}
+
+/// Returns why PostgreSQL cannot have this object, if it cannot.
+async fn attempt(session: &Session, step: &Step) -> Result<Option<String>, Error> {
     let sql = match &step.sql {
         Ok(sql) => sql,
-        Err(why) => return Ok(Err(why.clone())),
+        Err(why) => return Ok(Some(why.clone())),
     };
     match session
         .batch_execute(&format!("SAVEPOINT step; {sql}; RELEASE step"))
@@ -261,75 +349,10 @@ async fn run(session: &Session, step: &Step) -> Result<Result<(), String>, Error
             if matches!(state.get(..2), Some("22" | "23" | "42" | "54")) =>
         {
             session.batch_execute("ROLLBACK TO step; RELEASE step").await?;
-            Ok(Err(text))
+            Ok(Some(text))
         }
-        done => done.map(Ok).map_err(|error| error.during(format_args!("change {}", step.name))),
+        done => {
+            done.map(|()| None).map_err(|error| error.during(format_args!("change {}", step.name)))
+        }
     }
-}
-
-/// What the source has and a detached database lacks, as its kind and its name.
-type Omission = (&'static str, String);
-
-fn schema_omissions(catalog: &Catalog, export: Option<&Export>) -> Vec<Omission> {
-    let context = &catalog.schema.context;
-    let routines = export.map_or_else(
-        || context.functions.iter().cloned().collect(),
-        |export| export.routines.clone(),
-    );
-    let mut all: Vec<Omission> =
-        routines.into_iter().map(|name| ("stored routines", name)).collect();
-    all.extend(context.views.iter().map(|name| ("views", name.to_string())));
-    for table in
-        catalog.schema.tables.values().filter(|table| !catalog.layouts.contains_key(&table.name))
-    {
-        let kind = match table.without_rows.as_deref() {
-            Some("SEQUENCE") => "sequences",
-            Some(_) => "tables without rows of their own",
-            None => "excluded tables",
-        };
-        all.push((kind, table.name.to_string()));
-    }
-    all
-}
-
-fn table_omissions(Original { table, shown, sql }: Original<'_>) -> Vec<Omission> {
-    let named = |part: &str| format!("{}.{part}", table.name);
-    let mut all: Vec<Omission> =
-        table.foreign_keys.iter().map(|key| ("foreign keys", named(&key.name))).collect();
-    for column in &table.columns {
-        all.extend(
-            column.generated.map(|_| ("expressions of generated columns", named(&column.name))),
-        );
-        all.extend(
-            column.on_update_now.then(|| ("ON UPDATE CURRENT_TIMESTAMP", named(&column.name))),
-        );
-    }
-    for index in &table.indexes {
-        let kind = match index.kind {
-            IndexKind::Other => "FULLTEXT, SPATIAL, VECTOR and expression indexes",
-            IndexKind::Primary | IndexKind::Unique if index.details.partial => {
-                "prefix lengths and order of unique keys"
-            }
-            _ => continue,
-        };
-        all.push((kind, named(&index.name)));
-    }
-    let has_text = table
-        .columns
-        .iter()
-        .any(|column| matches!(column.kind, Kind::Text { .. } | Kind::Enum(_) | Kind::Set(_)));
-    // Each character set's default collation ignores case.
-    let ignores_case = sql.is_none_or(|sql| sql.contains("_ci") || !sql.contains(" COLLATE="));
-    for (kind, applies) in [
-        (
-            "CHECK constraints of tables",
-            !table.checks.is_empty() || sql.is_some_and(|sql| sql.contains(" CHECK (")),
-        ),
-        ("case-insensitive collations of tables", has_text && ignores_case),
-        ("triggers of tables", shown.unwrap_or(table).has_triggers),
-        ("system versioning of tables, whose history remains as ordinary rows", table.versioned),
-    ] {
-        all.extend(applies.then(|| (kind, table.name.to_string())));
-    }
-    all
 }

@@ -1,21 +1,63 @@
-//! The statements that give a table its sequence, defaults and unique constraints.
+//! The statements that give a table its sequence, defaults, `ON UPDATE` timestamps and unique constraints.
+
+use std::collections::BTreeSet;
 
 use tokio_postgres::Client;
 
 use crate::Error;
-use crate::layout::names::{literal, quoted, with_suffix};
+use crate::layout::names::{self, literal, quoted, with_suffix};
 use crate::layout::{Layout, Method, Type};
-use crate::schema::{Column, ColumnDefault, IndexKind, Kind, Table};
+use crate::schema::{Column, ColumnDefault, Index, IndexKind, Kind, Table};
+
+/// The statement that puts the schema `$1` on the default path. No row if that could affect anything else: the path has
+/// been set, or the database has other relations.
+const SEARCH_PATH: &str = "SELECT format(CASE WHEN pg_has_role(datdba,'USAGE') THEN 'ALTER DATABASE' \
+    ELSE 'ALTER ROLE CURRENT_USER IN DATABASE' END||' %I SET search_path=%I,public', datname, $1::text) \
+    FROM pg_database WHERE datname=current_database() \
+    AND (SELECT reset_val=boot_val FROM pg_settings WHERE name='search_path') \
+    AND NOT EXISTS (SELECT FROM pg_class JOIN pg_namespace n ON n.oid=relnamespace WHERE relkind IN ('r','p','v','m','f') \
+    AND nspname !~ '^pg_' AND nspname::text NOT IN ('information_schema','plimsoll',$1::text))";
 
 /// A table of the source.
 #[derive(Clone, Copy)]
 pub(super) struct Original<'a> {
     /// As of the replica's last record.
     pub table: &'a Table,
+    /// Its copy.
+    pub layout: &'a Layout,
     /// As the source shows it now, in UTC, if it answers.
     pub shown: Option<&'a Table>,
     /// The `SHOW CREATE TABLE` of that.
     pub sql: Option<&'a str>,
+    /// Its database is a Django project's.
+    pub is_djangos: bool,
+}
+
+impl Original<'_> {
+    /// The lines of its definition that declare a column, index or constraint of this name.
+    pub fn lines(&self, part: &str) -> String {
+        let name = plimsoll_mysql::sql::quoted(part);
+        self.lines_where(|line| match part {
+            "PRIMARY" => line.starts_with("PRIMARY KEY"),
+            _ => line.find('`').is_some_and(|at| line[at..].starts_with(&name)),
+        })
+    }
+
+    pub fn lines_where(&self, fits: impl Fn(&str) -> bool) -> String {
+        let items =
+            self.sql.into_iter().flat_map(str::lines).filter_map(|it| it.strip_prefix("  "));
+        let items = items.filter(|item| fits(item)).map(|item| item.trim_end_matches(','));
+        items.collect::<Vec<_>>().join("\n")
+    }
+
+    /// The positions of these columns.
+    pub fn positions(&self, names: &[String]) -> Option<Vec<usize>> {
+        names.iter().map(|name| self.table.position(name)).collect()
+    }
+
+    pub fn step(&self, kind: &'static str, part: &str, sql: Result<String, String>) -> Step {
+        Step { kind, name: format!("{}.{part}", self.table.name), part: part.to_owned(), sql }
+    }
 }
 
 /// One object to create.
@@ -23,64 +65,128 @@ pub(super) struct Step {
     pub kind: &'static str,
     /// As the source names it.
     pub name: String,
+    /// The column, index or constraint alone.
+    pub part: String,
     /// Or why there is no statement for it.
     pub sql: Result<String, String>,
 }
 
-pub(super) async fn of(
-    client: &Client,
-    original: Original<'_>,
-    layout: &Layout,
-) -> Result<Vec<Step>, Error> {
-    let (table, mut steps) = (original.table, Vec::new());
-    for (column, stored) in table.columns.iter().zip(&layout.columns) {
-        let name = format!("{}.{}", table.name, column.name);
+pub(super) async fn of(client: &Client, original: Original<'_>) -> Result<Vec<Step>, Error> {
+    let (Original { table, layout, .. }, mut steps) = (original, Vec::new());
+    for (at, (column, stored)) in table.columns.iter().zip(&layout.columns).enumerate() {
         if column.auto_increment {
             let sql = sequence(client, layout, stored, original.sql.and_then(counter).unwrap_or(1))
                 .await?;
-            steps.push(Step { kind: "AUTO_INCREMENT columns", name, sql });
+            steps.push(original.step("AUTO_INCREMENT columns", &column.name, sql));
         } else if let Some(value) = default(original, column, stored.kind) {
-            let set = |value| {
-                format!(
-                    "ALTER TABLE {} ALTER {} SET DEFAULT {value}",
-                    layout.quoted(),
-                    quoted(&stored.name)
-                )
-            };
-            steps.push(Step { kind: "defaults", name, sql: value.map(set) });
+            let (table, name) = (layout.quoted(), quoted(&stored.name));
+            let set = |value| format!("ALTER TABLE {table} ALTER {name} SET DEFAULT {value}");
+            steps.push(original.step("defaults", &column.name, value.map(set)));
+        }
+        if column.on_update_now {
+            let sql = on_update(layout, at, &column.kind);
+            steps.push(original.step("ON UPDATE CURRENT_TIMESTAMP", &column.name, sql));
         }
     }
-    let primary = layout.indexes.iter().filter(|index| index.method == Method::PrimaryKey);
-    let mut unique: Vec<Vec<usize>> = primary.map(|index| index.columns.clone()).collect();
-    for index in table
-        .indexes
-        .iter()
-        .filter(|index| matches!(index.kind, IndexKind::Primary | IndexKind::Unique))
+    steps.extend(indexes(client, original).await?);
+    Ok(steps)
+}
+
+/// The unique constraints, and the names of the other indexes.
+async fn indexes(client: &Client, original: Original<'_>) -> Result<Vec<Step>, Error> {
+    let (Original { table, layout, .. }, mut steps) = (original, Vec::new());
+    let mut done: Vec<Vec<usize>> =
+        Vec::from_iter(layout.primary_key().map(|it| it.columns.clone()));
+    let of_kind = |kind| table.indexes.iter().filter(move |index| index.kind == kind);
+    for index in
+        [IndexKind::Primary, IndexKind::Unique, IndexKind::Plain].into_iter().flat_map(of_kind)
     {
-        let columns: Vec<usize> =
-            index.columns.iter().filter_map(|name| table.position(name)).collect();
-        if unique.contains(&columns) {
-            continue;
-        }
-        let add = format!(
-            "ALTER TABLE {} ADD UNIQUE ({})",
-            layout.quoted(),
-            layout.list(columns.iter().copied())
-        );
-        let replaced = layout
+        let columns = original.positions(&index.columns).filter(|columns| !done.contains(columns));
+        let Some(columns) = columns else { continue };
+        let name = free_name(client, original, index).await?;
+        let mut copies = layout
             .indexes
             .iter()
-            .filter(|plain| plain.columns == columns)
-            .map(|plain| layout.drop_index(plain));
-        let sql = Ok([add].into_iter().chain(replaced).collect::<Vec<_>>().join("; "));
-        steps.push(Step {
-            kind: "unique keys",
-            name: format!("{}.{}", table.name, index.name),
-            sql,
-        });
-        unique.push(columns);
+            .filter(|it| it.columns == columns && it.method != Method::PrimaryKey);
+        if index.kind != IndexKind::Plain {
+            let name = name.map(|name| format!(" CONSTRAINT {name}")).unwrap_or_default();
+            let list = layout.list(columns.iter().copied());
+            let add = format!("ALTER TABLE {} ADD{name} UNIQUE ({list})", layout.quoted());
+            let all: Vec<String> =
+                [add].into_iter().chain(copies.map(|plain| layout.drop_index(plain))).collect();
+            steps.push(original.step("unique keys", &index.name, Ok(all.join("; "))));
+        } else if let Some((copy, name)) = copies.next().zip(name) {
+            let (schema, copy) = (quoted(&layout.schema), quoted(&copy.name));
+            let rename = format!("ALTER INDEX {schema}.{copy} RENAME TO {name}");
+            steps.push(original.step("names of indexes", &index.name, Ok(rename)));
+        }
+        done.push(columns);
     }
     Ok(steps)
+}
+
+/// The quoted name that a user has given to the index, by which later migrations drop it, unless it is taken.
+async fn free_name(
+    client: &Client,
+    Original { table, layout, .. }: Original<'_>,
+    index: &Index,
+) -> Result<Option<String>, Error> {
+    let is_automatic =
+        index.kind == IndexKind::Primary || index.columns.first() == Some(&index.name);
+    let is_of_foreign_key = index.kind == IndexKind::Unique
+        && table.foreign_keys.iter().any(|key| key.name == index.name);
+    if is_automatic || is_of_foreign_key {
+        return Ok(None);
+    }
+    let name = quoted(&names::table(&index.name));
+    let full = format!("{}.{name}", quoted(&layout.schema));
+    let is_free: bool =
+        client.query_one("SELECT to_regclass($1) IS NULL", &[&full]).await?.try_get(0)?;
+    Ok(is_free.then_some(name))
+}
+
+/// As at the source, the column `at` changes only with another one, and not if the statement assigns it, even its own value.
+///
+/// Only a trigger `OF` the column can tell the latter. Triggers run in the order of their names, so it tells the next one.
+fn on_update(layout: &Layout, at: usize, kind: &Kind) -> Result<String, String> {
+    let (table, stored) = (layout.quoted(), &layout.columns[at]);
+    let (Kind::Datetime(digits) | Kind::Timestamp(digits), Type::Timestamp | Type::Timestamptz) =
+        (kind, stored.kind)
+    else {
+        return Err(format!("it is stored as {}", stored.kind));
+    };
+    let (column, unit) = (quoted(&stored.name), 10_u32.pow(6_u32.saturating_sub((*digits).into())));
+    let name = names::table(&format!("{}_{}_on_update", layout.name, stored.name));
+    let function = format!("{}.{}", quoted(&layout.schema), quoted(&name));
+    let body = literal(&format!(
+        "BEGIN\n\
+         IF TG_NARGS > 0 THEN PERFORM set_config('on_update.assigned', 'on', true);\n\
+         ELSIF current_setting('on_update.assigned', true) = 'on' THEN PERFORM set_config('on_update.assigned', '', true);\n\
+         ELSIF NEW *<> OLD THEN NEW.{column} := date_bin('{unit} microseconds', statement_timestamp(), timestamptz 'epoch');\n\
+         END IF;\nRETURN NEW;\nEND"
+    ));
+    let each = format!("ON {table} FOR EACH ROW EXECUTE FUNCTION {function}");
+    Ok(format!(
+        "CREATE FUNCTION {function}() RETURNS trigger LANGUAGE plpgsql AS {body}; \
+         CREATE TRIGGER on_update_{at}_assigned BEFORE UPDATE OF {column} {each}('assigned'); \
+         CREATE TRIGGER on_update_{at}_stamp BEFORE UPDATE {each}()"
+    ))
+}
+
+/// Lets applications name the tables without their schema, as they do at the source.
+pub(super) async fn search_path(
+    client: &Client,
+    schemas: &BTreeSet<&str>,
+) -> Result<Option<Step>, Error> {
+    let name = Vec::from_iter(schemas.iter().copied()).join(", ");
+    let set = match schemas.len() {
+        0 => return Ok(None),
+        1 => client.query_opt(SEARCH_PATH, &[&name]).await?,
+        _ => None,
+    };
+    let sql = set.map(|row| row.try_get(0)).transpose()?;
+    let sql = sql.ok_or_else(|| "set it for the application's role or connections".to_owned());
+    Ok(Some(Step { kind: "default search_path", name, part: String::new(), sql }))
 }
 
 /// The table option `AUTO_INCREMENT`, which is above the values of deleted rows too.

@@ -15,7 +15,11 @@ use serde::{Deserialize, Serialize};
 pub use types::Type;
 
 use self::names::quoted;
+use crate::advice;
 use crate::schema::{self, Generated, IndexKind, Kind, Table, TableName};
+
+/// The table that marks a database as a Django project's.
+pub const DJANGO_MIGRATIONS: &str = "django_migrations";
 
 /// A B-tree entry holds 2704 bytes, with its header.
 const ENTRY_MAX: u64 = 2680;
@@ -190,10 +194,12 @@ impl Layout {
                 None => usual,
                 Some((wanted, section)) => Type::overridden(&column.kind, wanted).ok_or_else(|| {
                     let wanted = format!("{wanted:?}").to_lowercase();
-                    format!(
-                        "column {}.{} cannot be stored as {wanted}: change [agent.postgres.{section}], or leave it {usual}",
-                        table.name, column.name
-                    )
+                    let column = format!("{}.{}", table.name, column.name);
+                    let fix = match advice::is_for_mirror() {
+                        true => format!("restart mirror with another type in that --type, or with =default for {usual}"),
+                        false => format!("change [agent.postgres.{section}], or leave it {usual}"),
+                    };
+                    format!("column {column} cannot be stored as {wanted}: {fix}")
                 })?,
             };
             let in_key = key.as_ref().is_some_and(|(_, key)| key.contains(&at));

@@ -115,6 +115,7 @@ impl Type {
             }
             TypeOverride::Uuid => (Type::Uuid, is_string),
             TypeOverride::Jsonb => (Type::Jsonb, matches!(kind, Kind::Text { .. })),
+            TypeOverride::Inet => (Type::Inet, matches!(kind, Kind::Text { .. })),
             TypeOverride::Time => (Type::Time, matches!(kind, Kind::Time(_))),
             TypeOverride::Timestamp => (Type::Timestamp, is_instant),
             TypeOverride::Timestamptz => (Type::Timestamptz, is_instant),

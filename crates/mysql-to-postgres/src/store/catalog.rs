@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Error;
 use crate::connect::Session;
-use crate::layout::{Counter, Layout, Selection};
+use crate::layout::{Counter, DJANGO_MIGRATIONS, Layout, Selection};
 use crate::schema::{Context, ForeignKey, Lost, Schema, Table, TableName};
 
 #[derive(Debug, Default)]
@@ -127,6 +127,13 @@ impl Catalog {
             .get(name)
             .filter(|table| table.why_stale().is_none())
             .zip(self.layouts.get(name))
+    }
+
+    /// Whether this database of the source is a Django project's.
+    pub(crate) fn is_djangos(&self, database: &str) -> bool {
+        self.schema
+            .tables
+            .contains_key(&self.schema.context.table_name(database, DJANGO_MIGRATIONS))
     }
 
     /// The tables in PostgreSQL that are still to be renamed.

@@ -240,7 +240,9 @@ impl Form {
             (Class::Geometry, _) => from_ewkb(&bytes()?).map(Cow::Owned),
             (Class::Json, Type::Bytea) => json::canonical(&bytes()?).map(owned),
             (Class::Json, _) | (_, Type::Jsonb) => json::canonical(printed.as_bytes()).map(owned),
-            (Class::Address, _) => Some(owned(printed.parse::<IpAddr>().ok()?.to_string())),
+            (Class::Address, _) | (_, Type::Inet) => {
+                Some(owned(printed.parse::<IpAddr>().ok()?.to_string()))
+            }
             (_, Type::Bytea) => bytes().map(Cow::Owned),
             (_, Type::Boolean) => plain(if printed == "t" { "1" } else { "0" }),
             (_, Type::Numeric(_)) => plain(without_trailing_zeros(printed)),

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use schemars::JsonSchema;
 use serde::de::Error;
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::ServerConfig;
 use super::connection::{RawTlsMode, client_certificate, host, non_empty, port, tls_mode, user};
@@ -102,6 +102,22 @@ pub(super) struct RawPostgres {
 }
 
 impl PostgresConfig {
+    /// Checks a key of `source_types`, and returns it in lower case.
+    pub fn source_type(written: &str) -> Result<String, String> {
+        let name = written.to_ascii_lowercase();
+        let sized = name.strip_suffix(')').and_then(|name| name.split_once('('));
+        let base = sized
+            .filter(|(_, length)| length.parse::<u16>().is_ok())
+            .map_or(&*name, |(base, _)| base);
+        if SIZED_TYPES.contains(&base) || OTHER_TYPES.contains(&&*name) {
+            return Ok(name);
+        }
+        let (sized, other) = (SIZED_TYPES.join(", "), OTHER_TYPES.join(", "));
+        Err(format!(
+            "{written:?} is not a source type; write one of {other}, or with or without a length, {sized}"
+        ))
+    }
+
     /// Checks a `schema_prefix`, which SQL then needs no quotes for.
     pub fn prefix(text: &str) -> Result<String, String> {
         let is_plain =
@@ -161,27 +177,14 @@ const OTHER_TYPES: [&str; 25] = [
 fn source_types<'de, D: Deserializer<'de>>(
     from: D,
 ) -> Result<BTreeMap<String, TypeOverride>, D::Error> {
-    let mut all = BTreeMap::new();
-    for (written, wanted) in BTreeMap::<String, TypeOverride>::deserialize(from)? {
-        let name = written.to_ascii_lowercase();
-        let sized = name.strip_suffix(')').and_then(|name| name.split_once('('));
-        let base = sized
-            .filter(|(_, length)| length.parse::<u16>().is_ok())
-            .map_or(&*name, |(base, _)| base);
-        if !SIZED_TYPES.contains(&base) && !OTHER_TYPES.contains(&&*name) {
-            let (sized, other) = (SIZED_TYPES.join(", "), OTHER_TYPES.join(", "));
-            return Err(D::Error::custom(format!(
-                "{written:?} is not a source type; write one of {other}, or with or without a length, {sized}"
-            )));
-        }
-        if wanted == TypeOverride::Bytea {
-            return Err(D::Error::custom(
-                "\"bytea\" cannot be chosen by type; name the columns under [agent.postgres.types]",
-            ));
-        }
-        all.insert(name, wanted);
-    }
-    Ok(all)
+    let written = BTreeMap::<String, TypeOverride>::deserialize(from)?;
+    let entry = |(name, wanted): (String, TypeOverride)| match PostgresConfig::source_type(&name) {
+        Ok(_) if wanted == TypeOverride::Bytea => Err(D::Error::custom(
+            "\"bytea\" cannot be chosen by type; name the columns under [agent.postgres.types]",
+        )),
+        name => Ok((name.map_err(D::Error::custom)?, wanted)),
+    };
+    written.into_iter().map(entry).collect()
 }
 
 pub(super) fn validate(raw: RawPostgres, files: &Files) -> Result<PostgresConfig, Fault> {
@@ -220,7 +223,7 @@ pub(super) fn validate(raw: RawPostgres, files: &Files) -> Result<PostgresConfig
 }
 
 /// A PostgreSQL type that can replace a column's default type.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs)]
 pub enum TypeOverride {
@@ -236,6 +239,7 @@ pub enum TypeOverride {
     Time,
     Timestamp,
     Timestamptz,
+    Inet,
 }
 
 /// What happens to a value that PostgreSQL cannot hold.

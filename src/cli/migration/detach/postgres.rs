@@ -1,23 +1,15 @@
 //! `plimsoll detach NAME`: a PostgreSQL replica becomes a standalone database.
 
-use std::fmt::Write as _;
-use std::io::Write as _;
+use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
-use anyhow::Context;
-use plimsoll_coordinator::MemberStatus;
-use plimsoll_mysql_to_postgres::detach::{Coverage, Report, Request};
+use plimsoll_mysql_to_postgres::detach::Request;
 
+use crate::cli::migration::standalone::{self, STOP_MIRROR, WAIT_SECONDS, WITHIN};
 use crate::client::agents::Agents;
 use crate::client::api::CoordinatorAddress;
 use crate::explain::{Code, Coded};
 use crate::terminal::confirm::confirmed;
-use crate::terminal::escape::clean;
-
-/// The agent builds indexes, which takes as long as the tables need.
-const WITHIN: Duration = Duration::from_secs(7 * 24 * 3600);
-const WAIT_SECONDS: u64 = 60;
 
 /// The options for a PostgreSQL replica.
 #[derive(Debug, clap::Args)]
@@ -34,6 +26,10 @@ pub(super) struct Options {
     /// With NAME: do not ask for confirmation.
     #[arg(long, requires = "name", conflicts_with = "user")]
     yes: bool,
+    /// With NAME: where to write what is left for you, such as views and triggers. Default:
+    /// DATABASE-remaining.sql.
+    #[arg(long, value_name = "FILE", requires = "name", conflicts_with = "user")]
+    sql_file: Option<PathBuf>,
 }
 
 pub(super) fn run(
@@ -64,52 +60,16 @@ pub(super) fn run(
     }
     let request =
         Request { wait_seconds: options.wait.unwrap_or(WAIT_SECONDS), force: options.force };
-    let report: Report = agents
-        .post(member, "/v1/postgres/detach", &request)
-        .with_context(|| format!("cannot detach {name}"))?;
-    let serves_timestamps =
-        agents.status.timestamps.servers.iter().any(|server| server.member == name);
-    std::io::stdout().write_all(text(member, &report, serves_timestamps).as_bytes())?;
-    Ok(ExitCode::SUCCESS)
-}
-
-fn text(member: &MemberStatus, report: &Report, serves_timestamps: bool) -> String {
-    let name = &member.name;
-    let Report { database, lsn, coverage, repeated, created, not_carried_over } = report;
-    let state = if *repeated { "was already detached" } else { "is detached" };
-    let mut out =
-        format!("{name} {state}: database {} is standalone, at LSN {lsn}\n", clean(database));
-    out.push_str(match coverage {
-        Coverage::Complete => "it has every transaction that the source had committed by then\n",
-        Coverage::Behind => "warning: the source has later transactions, which this database lacks\n",
-        Coverage::Unknown => "warning: the source did not answer, and may have transactions that this database lacks\n",
+    let (report, mut last) = (standalone::detach(&agents, member, &request)?, Vec::new());
+    if agents.status.timestamps.servers.iter().any(|server| server.member == name) {
+        last.push(format!(
+            "run `plimsoll timestamp replace {name} --with MEMBER`: {name} has a timestamp server"
+        ));
+    }
+    last.push(match member.is_log_reader() {
+        true => STOP_MIRROR.to_owned(),
+        false => format!("run `plimsoll member remove {name}`, and stop its agent"),
     });
-    // Writing to a String cannot fail.
-    out.push_str("carried over:\n");
-    for (kind, count) in created {
-        let _ = writeln!(out, "  {kind}: {count}");
-    }
-    out.push_str("not carried over:\n");
-    for (kind, names) in not_carried_over {
-        let _ = writeln!(out, "  {kind}: {}", clean(&names.join(", ")));
-    }
-    out.push_str("  events, accounts, grants, comments and partitioning, if the source has any\n");
-    out.push_str(
-        "  limits on new values: string lengths, UNSIGNED, and the members of ENUM and SET\n",
-    );
-    out.push_str(
-        "next:\n  grant the application's role its privileges on the tables and sequences\n",
-    );
-    if serves_timestamps {
-        let _ = writeln!(
-            out,
-            "  run `plimsoll timestamp replace {name} --with MEMBER`: {name} has a timestamp server"
-        );
-    }
-    if member.is_log_reader() {
-        out.push_str("  stop `plimsoll mirror`, and delete its state directory\n");
-    } else {
-        let _ = writeln!(out, "  run `plimsoll member remove {name}`, and stop its agent");
-    }
-    out
+    standalone::present(name, &report, options.sql_file.as_deref(), &last)?;
+    Ok(ExitCode::SUCCESS)
 }

@@ -42,7 +42,7 @@ pub(crate) fn asker(parts: &MysqlParts) -> Ask {
 
 /// Whether its answer has no [`Answer::through`], and so waits for nothing.
 fn is_undated(question: &Question) -> bool {
-    matches!(question, Question::Current(_) | Question::Evaluate { .. })
+    matches!(question, Question::Current(_) | Question::Evaluate { .. } | Question::Objects(_))
 }
 
 async fn ask(parts: &MysqlParts, connection: &Connection, question: &Question) -> Option<Answer> {

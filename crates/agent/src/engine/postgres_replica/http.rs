@@ -15,6 +15,7 @@ use plimsoll_node::cluster::causes;
 use plimsoll_node::explain::{Code, Coded};
 use plimsoll_node::http::refuse;
 
+use crate::engine::mysql::definitions::asker;
 use crate::engine::mysql::parts::MysqlParts;
 
 const NOTICE: Duration = Duration::from_secs(2);
@@ -37,7 +38,8 @@ pub(crate) async fn detach(
         (Err(error), _) => refuse(StatusCode::BAD_REQUEST, Code::HTTP_REQUEST, error.body_text()),
         (_, Err(why)) => answer::<()>(Err(why)),
         (Ok(Json(request)), Ok(member)) => {
-            answer(Box::pin(detach::detach(&member, &request)).await.map_err(|error| error.coded()))
+            let detached = Box::pin(detach::detach(&member, &request, asker(&parts))).await;
+            answer(detached.map_err(|error| error.coded()))
         }
     }
 }

@@ -102,6 +102,7 @@ async fn apply(
         let mut now = changes.borrow_and_update().clone();
         parts.applied.set(now.applied);
         parts.shared.applier_needs.send_replace(now.needed.take());
+        parts.shared.ack_state().client_write = now.changed.take();
         let is_copied = |request: &&Request| {
             let (named, tables) = (&request.options.tables, parts.shared.applied_tables.borrow());
             // A table that is gone may be waiting for its copy under a new name.

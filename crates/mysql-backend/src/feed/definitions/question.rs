@@ -53,6 +53,9 @@ pub enum Question {
     /// The row that MariaDB's anonymous `block` selects with this `collation_connection`, and then that of the table's
     /// SHOW CREATE TABLE. No rows if the server refuses either, and no [`Answer::through`].
     Evaluate { scope: Scope, collation: String, block: String },
+    /// Keyword, name and CREATE statement of each view, routine, trigger and event of this database, from the source. The
+    /// statement is empty if the account may not read it. A row with [`super::HIDDEN_OBJECTS`] says that some may be missing.
+    Objects(String),
 }
 
 /// A server's rows for a [`Question`].
@@ -99,7 +102,10 @@ impl Scope {
 impl Question {
     /// Whether a replica's answer is of no use. In a rolling schema change it has other definitions.
     pub fn is_for_source(&self) -> bool {
-        matches!(self, Question::Current(_) | Question::End | Question::Differs(_))
+        matches!(
+            self,
+            Question::Current(_) | Question::End | Question::Differs(_) | Question::Objects(_)
+        )
     }
 
     /// The rows of its answer.
@@ -111,6 +117,9 @@ impl Question {
         }
         if let Question::Definition(scope) | Question::Current(scope) = self {
             return Box::pin(self.definition(session, scope)).await;
+        }
+        if let Question::Objects(database) = self {
+            return Box::pin(super::objects::read(session, database)).await;
         }
         let rows = match self {
             Question::Evaluate { collation, block, .. } => {
@@ -187,7 +196,7 @@ impl Question {
                 let [database, table] = [database, table].map(|it| quoted(it.as_deref().unwrap_or_default()));
                 format!("SHOW CREATE TABLE {database}.{table}")
             }
-            Question::End => "SELECT 1 LIMIT 0".to_owned(),
+            Question::End | Question::Objects(_) => "SELECT 1 LIMIT 0".to_owned(),
             Question::Differs(scope) => format!(
                 "SELECT UNIX_TIMESTAMP(CREATE_TIME) FROM information_schema.TABLES WHERE ENGINE='InnoDB' \
                  AND @@version LIKE '%MariaDB%'{}",
