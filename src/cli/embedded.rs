@@ -278,7 +278,7 @@ pub(super) fn final_alarm(source: &MemberStatus) -> Option<Coded> {
     Some(Coded::new(alarm.code, without_advice(alarm)))
 }
 
-/// These commands have their own way past a gap.
+/// These commands have their own way past a gap. Names stay as they are, since other advice has them in options.
 pub(super) fn without_advice(alarm: &Coded) -> String {
-    clean(alarm.text.split(". `plimsoll resync`").next().unwrap_or_default())
+    alarm.text.split(". `plimsoll resync`").next().unwrap_or_default().to_owned()
 }

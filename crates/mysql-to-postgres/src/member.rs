@@ -69,7 +69,7 @@ impl Member {
         let is_copied = |(child, _): &(TableName, _)| catalog.layouts.contains_key(child);
         let parents: BTreeSet<&TableName> =
             catalog.cascades().map(|(_, key)| &key.parent).collect();
-        for parent in parents.into_iter().filter(|name| !catalog.layouts.contains_key(name)) {
+        for parent in parents.into_iter().filter(|name| !catalog.layouts.contains_key(*name)) {
             if catalog.descendants([parent].into_iter()).iter().any(is_copied) {
                 tables.insert(parent.clone());
             }

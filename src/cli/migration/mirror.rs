@@ -256,7 +256,7 @@ impl Mirror {
         if shown.elapsed() >= PROGRESS_EVERY {
             *shown = Instant::now();
             let seconds = since.elapsed().as_secs();
-            note(clean(&format!("warning: for {seconds} s now: {text} ({code})")));
+            note(format!("warning: for {seconds} s now: {text} ({code})"));
         }
         true
     }

@@ -12,7 +12,7 @@ use plimsoll_mysql_to_postgres::detach::{Coverage, Report, Request};
 
 use crate::client::agents::Agents;
 use crate::setup::host_refused;
-use crate::terminal::escape::clean;
+use crate::terminal::escape::{self, clean};
 use crate::terminal::output::say_lines;
 
 /// The agent builds indexes, which takes as long as the tables need.
@@ -106,7 +106,7 @@ fn text(name: &str, report: &Report, file: Option<&Path>, last: &[String]) -> St
     }
     out.push_str("next:\n");
     if let Some(file) = file {
-        let file = clean(&file.to_string_lossy());
+        let file = escape::line(file.display());
         let _ = writeln!(out, "  work through {file}, which has what was not carried over");
     }
     out.push_str("  grant the application's role its privileges on the tables and sequences\n");

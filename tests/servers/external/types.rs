@@ -37,7 +37,7 @@ async fn advice_can_be_followed_as_printed(_: Flavor) -> Result<()> {
     server
         .run(
             "CREATE DATABASE shop; USE shop; CREATE TABLE notes (id INT PRIMARY KEY, body TEXT); \
-             CREATE TABLE t (id INT PRIMARY KEY, `it's on` BOOL, level TINYINT(1), b BIT(1), hash CHAR(32), at DATETIME); \
+             CREATE TABLE t (id INT PRIMARY KEY, `it's ön` BOOL, level TINYINT(1), b BIT(1), hash CHAR(32), at DATETIME); \
              INSERT INTO notes VALUES (1, CONCAT('a', CHAR(0))); INSERT INTO t VALUES (1, 1, 7, 1, MD5(1), NULL)",
         )
         .await?;
@@ -56,7 +56,7 @@ async fn advice_can_be_followed_as_printed(_: Flavor) -> Result<()> {
     follow(&mut mirror, advice).await?;
     has(&postgres, "SELECT body FROM shop.notes", &["a\u{fffd}"]).await?;
 
-    server.run("UPDATE shop.t SET `it's on` = 2").await?;
+    server.run("UPDATE shop.t SET `it's ön` = 2").await?;
     mirror.says("PLM561").await?;
     let advice = printed(&mirror, "restart mirror with ", " (PLM561)")?;
     follow(&mut mirror, advice).await?;
@@ -64,7 +64,7 @@ async fn advice_can_be_followed_as_printed(_: Flavor) -> Result<()> {
     // Both are remembered, and `default` removes one of the chosen types.
     follow(&mut mirror, "--type 'bit(1)=default'".to_owned()).await?;
     server.run("INSERT INTO shop.notes VALUES (2, CHAR(0))").await?;
-    let both = "SELECT \"it's on\", level, b, (SELECT count(*) FROM shop.notes) FROM shop.t";
+    let both = "SELECT \"it's ön\", level, b, (SELECT count(*) FROM shop.notes) FROM shop.t";
     has(&postgres, both, &["2|7|1|2"]).await.with_context(|| mirror.said())?;
 
     rows(&postgres.connect(Role::Owner).await?, "DELETE FROM shop.notes WHERE id = 1").await?;

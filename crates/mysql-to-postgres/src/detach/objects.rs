@@ -40,7 +40,7 @@ impl Objects {
 
     fn add(&mut self, database: &str, rows: &[Vec<String>]) {
         let (mut hidden, mut unreadable) = (Vec::new(), BTreeSet::new());
-        for [keyword, name, sql] in rows.iter().filter_map(|row| row.first_chunk()) {
+        for [keyword, name, sql] in rows.iter().filter_map(|row| row.first_chunk::<3>()) {
             if keyword == HIDDEN_OBJECTS {
                 let on = if name == "SELECT" { " on *.*" } else { "" };
                 hidden.push(format!("{} (it lacks {name}{on})", kind(name)));

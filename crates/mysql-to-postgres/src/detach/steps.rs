@@ -97,10 +97,10 @@ async fn indexes(client: &Client, original: Original<'_>) -> Result<Vec<Step>, E
     let (Original { table, layout, .. }, mut steps) = (original, Vec::new());
     let mut done: Vec<Vec<usize>> =
         Vec::from_iter(layout.primary_key().map(|it| it.columns.clone()));
-    let of_kind = |kind| table.indexes.iter().filter(move |index| index.kind == kind);
-    for index in
-        [IndexKind::Primary, IndexKind::Unique, IndexKind::Plain].into_iter().flat_map(of_kind)
-    {
+    let mut all: Vec<&Index> =
+        table.indexes.iter().filter(|it| it.kind != IndexKind::Other).collect();
+    all.sort_by_key(|index| index.kind == IndexKind::Plain);
+    for index in all {
         let columns = original.positions(&index.columns).filter(|columns| !done.contains(columns));
         let Some(columns) = columns else { continue };
         let name = free_name(client, original, index).await?;

@@ -135,7 +135,7 @@ impl Options {
                     (_, Some(alarm)) if alarm.code == Code::POSTGRES_DETACHED => return Ok(false),
                     (_, Some(Coded { code, text })) if *code != Code::POSTGRES_COPYING => (
                         format!("{text} ({code})"),
-                        target.seeding.is_none_or(|it| it.error.is_some()),
+                        target.seeding.as_ref().is_none_or(|it| it.error.is_some()),
                     ),
                     (Some(_), _) | (_, Some(_)) => ("tables are being copied".to_owned(), false),
                     _ if !target.serving => ("the mirror has not connected yet".to_owned(), true),

@@ -68,7 +68,8 @@ fn unfit_values(text: &str) -> Result<UnfitValues, String> {
 fn entry(text: &str) -> Result<Entry, String> {
     const FORM: &str = "write DATABASE.TABLE.COLUMN=TYPE or SOURCE_TYPE=TYPE";
     let (key, wanted) = text.rsplit_once('=').ok_or(FORM)?;
-    let wanted = (wanted != "default").then(|| by_name(wanted)).transpose()?;
+    let wanted: Option<TypeOverride> =
+        (wanted != "default").then(|| by_name(wanted)).transpose()?;
     let is_column = key.contains('.');
     let key = match is_column {
         true if key.split('.').filter(|part| !part.is_empty()).count() < 3 => Err(FORM.to_owned()),
