@@ -58,8 +58,9 @@ pub mod xa_branches;
 
 pub use committed::{Committed, Step};
 pub use definitions::{
-    Answer, Ask, Checker, Comparison, Definitions, HIDDEN_OBJECTS, Question, Tracked, add_known_labels,
-    await_definitions, is_partial, missing_generated, redefined_in_backlog, to_records,
+    Answer, Ask, Checker, Comparison, Definitions, HIDDEN_OBJECTS, Question, Tracked,
+    add_known_labels, await_definitions, is_partial, missing_generated, redefined_in_backlog,
+    to_records,
 };
 pub use encoder::{Content, Encoder};
 pub use error::Error;
