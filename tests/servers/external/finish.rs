@@ -84,8 +84,7 @@ async fn during<T>(
 }
 
 async fn the_move_is_finished(kind: Kind) -> Result<()> {
-    let (mut server, postgres) =
-        tokio::try_join!(Server::start(kind, 1, ""), Standalone::start(&[]))?;
+    let (server, postgres) = tokio::try_join!(Server::start(kind, 1, ""), Standalone::start(&[]))?;
     server.run(SHOP).await?;
     // Only MySQL 5.7 keeps the least privileges.
     if kind != Kind::Mysql57 {
@@ -139,8 +138,7 @@ async fn the_move_is_finished(kind: Kind) -> Result<()> {
     mirror.restart_with(&command, "--finish --quiet 1")?;
     let others = "BEGIN; INSERT INTO other.busy VALUES (1); SAVEPOINT s; INSERT INTO shop.sessions VALUES (NULL); COMMIT";
     let said = during(&server, others, mirror.finishes()).await?;
-    let file = mirror.path("app-remaining.sql");
-    let left = fs::read_to_string(&file)?;
+    let left = fs::read_to_string(mirror.path("app-remaining.sql"))?;
     lists_what_is_left(kind, &said, &left)?;
     server.only_read()?;
     let app = postgres.connect(Role::Owner).await?;
@@ -155,16 +153,28 @@ async fn the_move_is_finished(kind: Kind) -> Result<()> {
     )
     .await?;
 
-    mirror.arguments.clone_from(&command);
+    is_only_repeated(&mut mirror, &command, server, &postgres).await
+}
+
+/// Also without the source, and an edited file is kept.
+async fn is_only_repeated(
+    mirror: &mut Job,
+    command: &[String],
+    server: Server,
+    postgres: &Standalone,
+) -> Result<()> {
+    let file = mirror.path("app-remaining.sql");
+    let left = fs::read_to_string(&file)?;
+    mirror.arguments = command.to_vec();
     mirror.start()?;
     mirror.fails_with("the move is finished").await?;
-    server.kill();
+    drop(server);
     fs::write(&file, "edited")?;
-    mirror.restart_with(&command, "--finish")?;
+    mirror.restart_with(command, "--finish")?;
     has_all(&mirror.finishes().await?, &["was already detached", "app-remaining.2.sql"])?;
     ensure!(fs::read_to_string(file)? == "edited");
     ensure!(fs::read_to_string(mirror.path("app-remaining.2.sql"))? == left);
-    has(&postgres, "SELECT has_table_privilege('plimsoll.detached', 'SELECT')", &["f"]).await
+    has(postgres, "SELECT has_table_privilege('plimsoll.detached', 'SELECT')", &["f"]).await
 }
 
 /// A reader's lock holds it up after it has changed other tables.
