@@ -38,7 +38,7 @@ impl Waiting {
                 let seconds = (now - began).as_secs();
                 return Some(format!("plimsoll tail: {name} keeps up again, after {seconds} s"));
             }
-            Some((began, at)) => Some(began).filter(|_| now - at >= REPEAT_EVERY)?,
+            Some((began, at)) => (now - at >= REPEAT_EVERY).then_some(began)?,
             // A wrong address or password shows before the first change.
             None if state.oldest.is_none() && !state.has_delivered && !self.has_shown_error => {
                 let error = state.error.as_ref()?;

@@ -104,7 +104,7 @@ impl Worker {
         };
         if let [(_, message)] = batch {
             let remedy = match status.as_u16() {
-                300..400 => {
+                300..=399 => {
                     "Redirects are not followed, so pass the final URL with --change-filters"
                 }
                 401 | 403 => "Check the secret and the URL's login",
