@@ -114,7 +114,7 @@ async fn each_refusal_has_a_remedy(_: Flavor) -> Result<()> {
         ensure!(tail.changes()?.len() == 1 && said.contains(&format!("shop.{table}")), "{said}");
         let advice = said[said.find(option).context(said.clone())?..].lines().next().unwrap_or("");
         let advice = advice.split(". ").next().and_then(|it| it.split(" (").next()).unwrap_or("");
-        tail.restart_with(&command, advice)?;
+        tail.restart_with(&command, &advice.replace('\'', ""))?;
         messages(&tail, 2).await.with_context(|| format!("{statements}: {advice}"))?;
     }
 

@@ -81,9 +81,9 @@ impl Refusals {
             }
             "ddl" if line.unlogged.is_empty() => return None,
             "ddl" => format!(
-                "the DDL at LSN {lsn} removes or changes rows of {0} without row events, so they have no \
-                 messages. Delete those tables' rows at the consumers, and continue once with \
-                 --from {token} --snapshot-tables {0} --allow-missing",
+                "the DDL at LSN {lsn} changes the rows or keys of {0} without row events, so there are no \
+                 messages. Delete those tables' rows at the consumers, and continue once, without --snapshot, with \
+                 --from {token} --snapshot-tables '{0}' --allow-missing",
                 list(line.unlogged)
             ),
             "statement" => format!(

@@ -161,7 +161,7 @@ fn what_no_message_can_express_is_refused() {
         (
             line("ddl", r#""unlogged":[{"database":"d","name":"t"}]"#),
             rows,
-            "--from T --snapshot-tables d.t",
+            "--from T --snapshot-tables 'd.t'",
         ),
         (line("statement", r#""statement":"DELETE FROM t""#), rows, "--from T"),
         (line("progress", warning), rows, "rows of d.t"),
