@@ -152,8 +152,13 @@ impl Embedded {
 
     /// Notes the alarms that are shown, and the position of `mirror`'s target. A copy is no error.
     fn publish(&self, status: &Status) {
-        let shown = self.alarms.iter().filter(|(_, unshown)| unshown.is_none());
-        let codes = shown.map(|(alarm, _)| alarm.code);
+        // An alarm with a new text waits to be shown again, and has not ended.
+        let before = self.delivered.now().errors();
+        let lasting = self
+            .alarms
+            .iter()
+            .filter(|(it, unshown)| unshown.is_none() || before.contains(&it.code));
+        let codes = lasting.map(|(alarm, _)| alarm.code);
         self.delivered.set_errors(Origin::Alarms, codes.filter(|it| *it != Code::POSTGRES_COPYING));
         if let Some(target) = status.members.iter().find(|member| member.name == TARGET) {
             let applied = target.applied_timestamp.and_then(Timestamp::from_bits);
