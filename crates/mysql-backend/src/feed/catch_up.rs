@@ -28,13 +28,13 @@ impl CatchUp {
 
     /// Whether the snapshot reads the whole table, so that none of its changes is delivered.
     pub(super) fn skips(&self, logged: &Table) -> bool {
-        self.skips_name((&logged.database, &logged.name))
+        !self.keeps_all && self.reads_whole((&logged.database, &logged.name))
     }
 
-    pub(super) fn skips_name(&self, name: (&String, &String)) -> bool {
+    /// Whether the snapshot has all rows of this table.
+    pub(super) fn reads_whole(&self, name: (&String, &String)) -> bool {
         let Cursor { table, key, .. } = &self.cursor;
-        !self.keeps_all
-            && self.added.wants_name(name.0, name.1)
+        self.added.wants_name(name.0, name.1)
             && (name > (&table.0, &table.1) || name == (&table.0, &table.1) && key.is_empty())
     }
 

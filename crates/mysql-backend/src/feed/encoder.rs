@@ -338,7 +338,7 @@ impl Encoder {
         let mut stopped = self.definitions.take_stopped();
         stopped.retain(|(TableName { database, name }, _)| {
             self.tables.wants_name(database, name)
-                && !self.catch_up.as_ref().is_some_and(|it| it.skips_name((database, name)))
+                && !self.catch_up.as_ref().is_some_and(|it| it.reads_whole((database, name)))
         });
         let names: Vec<_> = stopped.iter().map(|(name, _)| name.to_string()).collect();
         let Some((_, why)) = stopped.pop() else { return Ok(()) };
