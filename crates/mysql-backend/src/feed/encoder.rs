@@ -320,7 +320,7 @@ impl Encoder {
                 if let Some(existing) = existing {
                     // A topic would keep the messages with the old keys.
                     ddl.changes_rows |=
-                        topics && if describe_tables { rewrite.keys } else { rewrite.json_keys };
+                        if describe_tables { rewrite.keys } else { rewrite.json_keys };
                     let named = ddl.tables.iter().map(|it| self.definitions.fold(&it.0, &it.1));
                     self.unlogged.extend(described::unlogged(
                         &ddl,

@@ -88,6 +88,12 @@ async fn each_refusal_has_a_remedy(_: Flavor) -> Result<()> {
         ("a", "TRUNCATE a", "PLM734", "--from"),
         ("b", "CREATE OR REPLACE TABLE b (id INT PRIMARY KEY) SELECT 5 AS id", "PLM734", "--from"),
         ("c", "RENAME TABLE c TO old, new TO c", "PLM734", "--from"),
+        (
+            "k",
+            "ALTER TABLE k ADD n INT NOT NULL DEFAULT 0, DROP PRIMARY KEY, ADD PRIMARY KEY (id, n)",
+            "PLM734",
+            "--from",
+        ),
         ("d", "SET sql_mode = ''; UPDATE d SET d = '2020-00-01'", "PLM733", "--exclude-columns"),
         ("e", "SET binlog_row_image = MINIMAL; DELETE FROM e", "PLM733", "--snapshot-tables"),
     ];
