@@ -1,11 +1,13 @@
 //! The differences from Debezium that `schemas/debezium.md` lists.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
 use crate::servers::changes::random_columns::{Column, Kind};
 
 /// Debezium decodes their changes as another character set.
-const MISREAD: [&str; 6] = ["armscii8", "geostd8", "hp8", "keybcs2", "koi8u", "swe7"];
+pub const MISREAD: [&str; 6] = ["armscii8", "geostd8", "hp8", "keybcs2", "koi8u", "swe7"];
 /// The days since 1970 of the year 0, and of those that the Gregorian reform left out.
 const ODD_DAYS: [std::ops::Range<i64>; 2] = [-719_528..-719_162, -141_437..-141_427];
 
@@ -15,6 +17,12 @@ pub fn is_listed(column: &Column, is_snapshot: bool, ours: &Value, theirs: &Valu
     match column.kind {
         Kind::Integer("BIGINT", _) => {
             ours.as_u64().is_some_and(|number| theirs.as_i64() == Some(number.cast_signed()))
+        }
+        Kind::Bit if is_snapshot && !column.is_nullable => {
+            let bytes = |text: &Value| STANDARD.decode(text.as_str()?).ok();
+            bytes(ours)
+                .zip(bytes(theirs))
+                .is_some_and(|(ours, theirs)| ours.iter().eq(theirs.iter().rev()))
         }
         Kind::Year => *ours == 0 && theirs.is_number(),
         Kind::Float("FLOAT") => is_near(ours, theirs, if is_snapshot { 1e-5 } else { 1.2e-7 }),

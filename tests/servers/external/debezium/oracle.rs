@@ -192,10 +192,13 @@ fn differences(
         check("k", &one["k"], &other["k"]);
     }
     check("transaction", &ours["transaction"], &theirs["transaction"]);
+    let is_change =
+        |value: &Value| value["source"]["snapshot"].as_str().is_none_or(|it| it == "false");
+    check("source.snapshot", &json!(is_change(ours)), &json!(is_change(theirs)));
     let mut equal = vec!["name", "db", "table", "server_id", "sequence", "query"];
     // The same server, and Debezium's connector for it.
     if flavor == Flavor::Mysql && !is_snapshot {
-        equal.extend(["connector", "snapshot", "gtid", "file", "ts_ms", "ts_us", "ts_ns"]);
+        equal.extend(["connector", "gtid", "file", "ts_ms", "ts_us", "ts_ns"]);
     }
     for name in equal {
         check(&format!("source.{name}"), &ours["source"][name], &theirs["source"][name]);

@@ -1,5 +1,6 @@
 //! Generated tables of every type that Debezium's MySQL connector knows, and their changes.
 
+use super::differences::MISREAD;
 use crate::servers::changes::random_columns::{Charset, Column, Kind};
 use crate::servers::changes::random_tables;
 use crate::support::random::Choices;
@@ -42,8 +43,11 @@ pub fn generate(choices: &mut Choices, kinds: &[Kind], charsets: &[Charset]) -> 
             random_tables::Table::new(choices, number, &kinds, charsets);
         tables.push(Table { name, columns, key: "id" });
     }
+    // Where Debezium makes one value of two, it sees no change of the key. The other tables have such values.
+    let mut charsets = charsets.to_vec();
+    charsets.retain(|charset| !MISREAD.contains(&charset.name.as_str()));
     for kind in kinds {
-        let charset = choices.one_of(charsets);
+        let charset = choices.one_of(&charsets);
         let mut column = Column::new(choices, kind, &charset);
         let can_be_key = match kind {
             Kind::Text(_, most) | Kind::Bytes(_, most) => {
@@ -54,7 +58,9 @@ pub fn generate(choices: &mut Choices, kinds: &[Kind], charsets: &[Charset]) -> 
             _ => !matches!(kind, Kind::Json | Kind::Geometry | Kind::Vector | Kind::Generated(_)),
         };
         if can_be_key {
-            column.definition = column.definition.replace(" NULL", "") + " NOT NULL";
+            column.definition =
+                column.definition.replace(" NULL", "").replace('👍', "u").replace('👎', "d")
+                    + " NOT NULL";
             column.is_nullable = false;
             let (name, columns) = (format!("t{}", tables.len()), vec![("k".to_owned(), column)]);
             tables.push(Table { name, columns, key: "k, id" });
@@ -94,5 +100,10 @@ pub fn statements(choices: &mut Choices, tables: &[Table]) -> [Vec<String>; 2] {
 fn value(choices: &mut Choices, column: &Column) -> String {
     let value = column.value(choices);
     let is_date = matches!(column.kind, Kind::Date | Kind::DateTime(_));
-    if is_date && value.contains("-00") { "0".to_owned() } else { value }
+    match is_date {
+        true if value.contains("-00") => "0".to_owned(),
+        // In a key, Debezium takes the year 0 for the zero date.
+        true if !column.is_nullable => value.replace("'0000", "'0001"),
+        _ => value,
+    }
 }
