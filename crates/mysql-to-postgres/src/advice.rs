@@ -1,9 +1,9 @@
 //! How messages name a fix: by an agent's configuration keys, or in the process of `plimsoll mirror` by its options.
 
+use std::fmt::Display;
 use std::path::Path;
 use std::sync::OnceLock;
 
-use crate::layout::Type;
 use crate::schema::TableName;
 
 /// The `--config` of the mirror that this process runs.
@@ -46,7 +46,7 @@ pub(crate) fn exclude(table: Option<&TableName>) -> String {
 }
 
 /// How to give `database.table.column` another type.
-pub(crate) fn store_as(column: &str, kind: Type) -> String {
+pub(crate) fn store_as(column: &str, kind: impl Display) -> String {
     if is_for_mirror() {
         return format!("restart mirror with --type {}", shell_word(&format!("{column}={kind}")));
     }

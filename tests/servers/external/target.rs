@@ -109,10 +109,10 @@ async fn a_lasting_error_is_shown_and_retried_with_backoff(_: Flavor) -> Result<
     mirror.says("PLM560 is over").await
 }
 
-/// Each snapshot fails at the table that the source cannot read, after others have arrived.
+/// Each snapshot fails at the table that the source cannot read, after the MyISAM tables have arrived.
 async fn a_copy_that_keeps_failing_counts_each_table_once(_: Flavor) -> Result<()> {
-    let data = "CREATE TABLE a (id INT PRIMARY KEY); INSERT INTO a VALUES (1); CREATE TABLE b LIKE a; \
-                CREATE TABLE z LIKE a; ALTER TABLE z DISCARD TABLESPACE";
+    let data = "CREATE TABLE a (id INT PRIMARY KEY) ENGINE=MyISAM; INSERT INTO a VALUES (1); CREATE TABLE b LIKE a; \
+                CREATE TABLE z (id INT PRIMARY KEY); ALTER TABLE z DISCARD TABLESPACE";
     let (server, postgres) = start(data, &[]).await?;
     let mirror = Job::mirror(server.port, &postgres)?;
     mirror.says("warning: ").await?;

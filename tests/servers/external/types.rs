@@ -98,7 +98,7 @@ async fn a_django_schema_gets_djangos_types(flavor: Flavor) -> Result<()> {
     mirror.says("applying").await?;
     let row = |id: u8, ip: &str| {
         format!(
-            "INSERT INTO shop.t VALUES (MD5({id}), 1, '{ip}', '2020-01-02 03:04:05.6', '23:00', '[{id}]', {id}, 5, NULL)"
+            "INSERT INTO shop.t VALUES (LEFT(SHA2({id}, 256), 32), 1, '{ip}', '2020-01-02 03:04:05.6', '23:00', '[{id}]', {id}, 5, NULL)"
         )
     };
     server
