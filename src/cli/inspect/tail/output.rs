@@ -7,7 +7,7 @@ use super::{Args, follower};
 use crate::explain::{Code, Coded};
 
 /// Their messages advise `--snapshot-tables`, which skips no change for a destination.
-const OF_ROWS: [Code; 3] = [Code::FEED_UNLOGGED, Code::EVENT_UNSUPPORTED, Code::DEBEZIUM_VALUE];
+const OF_ROWS: [Code; 2] = [Code::EVENT_UNSUPPORTED, Code::DEBEZIUM_VALUE];
 
 pub(super) enum Output {
     Printer(Box<Printer>),
