@@ -26,11 +26,11 @@ async fn an_excluded_value_comes_under_no_other_name(kind: Kind) -> Result<()> {
     tail.says("following").await?;
     let cases = [
         ("CREATE TABLE bak AS SELECT * FROM o", "shop.bak.card"),
+        ("ALTER TABLE p EXCHANGE PARTITION p0 WITH TABLE o; UPDATE p SET n = 1", "shop.p.card"),
         (
-            "ALTER TABLE o ADD g VARCHAR(30) AS (card); UPDATE o SET n = 1; ALTER TABLE o DROP g",
-            "shop.o.g",
+            "ALTER TABLE p ADD g VARCHAR(30) AS (card); UPDATE p SET n = 2; ALTER TABLE p DROP g",
+            "shop.p.g",
         ),
-        ("ALTER TABLE p EXCHANGE PARTITION p0 WITH TABLE o; UPDATE p SET n = 2", "shop.p.card"),
     ];
     for (id, (statements, exposed)) in (11..).zip(cases) {
         server.run(&format!("USE shop; {statements}; INSERT INTO marks VALUES ({id})")).await?;

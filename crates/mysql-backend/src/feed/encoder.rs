@@ -310,7 +310,7 @@ impl Encoder {
             if is_wanted {
                 ddl.changes_rows |= rewrite.values;
                 if topics && topics::may_be_affected_by(&ddl) {
-                    topics::check(&self.tables, &self.definitions)
+                    topics::check(&self.tables, &self.shaping.shape.excluded, &self.definitions)
                         .map_err(|why| Error::NoTopic { lsn, why })?;
                 }
                 let has_rows = current.class == TransactionClass::CreateSelect

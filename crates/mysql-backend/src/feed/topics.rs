@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 
 use plimsoll_node::explain::{Code, Coded};
 
-use super::{Definitions, Tables};
-use crate::schema::{Ddl, Effect};
+use super::{Definitions, ExcludedColumns, Tables};
+use crate::schema::{Ddl, Effect, IndexKind, Table, TableName};
 
 /// From this version on, MySQL logs the rows that a foreign key changes.
 const LOGS_CASCADES: u32 = 90_600;
@@ -48,17 +48,42 @@ pub(super) fn may_be_affected_by(ddl: &Ddl) -> bool {
         || matches!(ddl.effect, Effect::Create(_) | Effect::CreateLike(_))
 }
 
+/// Without a key, the messages of one row have no order.
+fn check_key(table: &Table, excluded: &ExcludedColumns) -> Result<(), Coded> {
+    let hidden = excluded.of(&table.name.database, &table.name.name);
+    let primary = table.indexes.iter().filter(|index| index.kind == IndexKind::Primary);
+    let mut columns = primary.flat_map(|index| &index.columns);
+    let Some(column) = columns.find(|name| hidden.iter().any(|it| it.matches_in_any_case(name)))
+    else {
+        return Ok(());
+    };
+    let text = format!(
+        "column {column} of {} is excluded, but is part of its messages' key. Take it out of --exclude-columns, or \
+         leave the table out {LEAVE_OUT}",
+        table.name
+    );
+    Err(Coded::new(Code::FEED_FILTER, text))
+}
+
 /// Blocks its thread.
 ///
 /// # Errors
-/// Two selected tables would share a topic, or a foreign key changes one without row events.
-pub fn check(tables: &Tables, definitions: &Definitions) -> Result<(), Coded> {
+/// Two selected tables would share a topic, one would lose its key, or a foreign key changes one without row events.
+pub fn check(
+    tables: &Tables,
+    excluded: &ExcludedColumns,
+    definitions: &Definitions,
+) -> Result<(), Coded> {
     let hides_cascades = definitions.in_recorded(|tracked| {
         let mut topics = HashMap::new();
         for table in tracked.names().filter(|it| tables.wants_name(&it.database, &it.name)) {
             if let Some(other) = topics.insert(name("", &table.database, &table.name), table) {
                 return Err(collision(&other.to_string(), &table.to_string()));
             }
+        }
+        let is_filtered = |it: &&TableName| !excluded.of(&it.database, &it.name).is_empty();
+        for name in Vec::from_iter(topics.into_values().filter(is_filtered).cloned()) {
+            tracked.table(&name).map_or(Ok(()), |table| check_key(&table, excluded))?;
         }
         let context = tracked.context();
         Ok(context.mariadb || (1..LOGS_CASCADES).contains(&context.version))

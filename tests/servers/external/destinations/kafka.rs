@@ -120,6 +120,8 @@ async fn unlogged() -> Result<()> {
     let (command, without_snapshot) = (tail.arguments.clone(), tail.arguments[..5].to_vec());
     tail.fails_with("changes rows of shop.child that the server does not log").await?;
     server.run("DROP TABLE shop.child").await?;
+    let options = format!("--to {} --snapshot --exclude-columns shop.t.id", kafka.url());
+    Job::tail("reader", server.port, &options)?.fails_with("part of its messages' key").await?;
     tail.start()?;
     equals(&server, &kafka, &tail, "t").await?;
 

@@ -209,7 +209,7 @@ impl Definitions {
     }
 
     /// What `work` finds in the definitions that the log has at the position, or soon after it.
-    pub(super) fn in_recorded<T>(&self, work: impl Fn(&Tracked) -> T) -> Option<T> {
+    pub(super) fn in_recorded<T>(&self, work: impl Fn(&mut Tracked) -> T) -> Option<T> {
         self.with(|lookup| {
             if !lookup.tracked().is_recorded
                 && let Some(later) = lookup.checker.ahead.recorded(Lsn::FIRST)

@@ -351,7 +351,7 @@ impl Tracked {
     }
 
     /// `None` if its columns are in doubt.
-    pub(super) fn table(&mut self, name: &TableName) -> Option<Table> {
+    pub(crate) fn table(&mut self, name: &TableName) -> Option<Table> {
         self.get(name).filter(|it| !it.doubts(Doubt::Columns) && !it.columns.is_empty()).cloned()
     }
 

@@ -52,9 +52,10 @@ impl Request {
             return Ok(());
         }
         let (tables, definitions) = (self.options.tables.clone(), definitions::for_feed(parts));
+        let excluded = self.options.shape.excluded.clone();
         let checking = tokio::task::spawn_blocking(move || {
             after.into_iter().for_each(|position| definitions.advance(position));
-            topics::check(&tables, &definitions)
+            topics::check(&tables, &excluded, &definitions)
         });
         let checked = checking.await.map_err(|_| broken_off())?;
         checked.map_err(|why| Refused::new(StatusCode::CONFLICT, why.code, why.text))
