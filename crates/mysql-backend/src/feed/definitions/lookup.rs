@@ -95,7 +95,7 @@ impl Lookup {
     pub fn follow(&mut self, statement: (&str, &str), event: &Event, is_alter: bool) -> Rewrite {
         let position = self.checker.ahead.position();
         // That takes the definition from before it.
-        if let Some(before) = position.previous().filter(|_| is_alter && self.tracked.is_none()) {
+        if let Some(before) = position.previous().filter(|_| is_alter) {
             self.load(before);
         }
         let rewrite = self.tracked.as_mut().map(|it| it.follow(position, statement, event));
