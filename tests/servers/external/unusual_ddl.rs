@@ -3,8 +3,9 @@
 use super::commands::has;
 use super::job::Job;
 use super::server::{Kind, Server};
+use crate::support::operator::SOON;
 use crate::support::postgres::Standalone;
-use crate::support::{Context, Flavor, Result, ensure, on_one_flavor};
+use crate::support::{Context, Flavor, Result, ensure, on_one_flavor, wait};
 
 super::on_each_kind!(
     an_excluded_value_comes_under_no_other_name,
@@ -89,8 +90,24 @@ async fn a_copied_parent_cascades_as_at_the_source(kind: Kind) -> Result<()> {
     let expected: Vec<&str> = kept.iter().map(String::as_str).collect();
     has(&postgres, children, &expected).await.with_context(|| mirror.said())?;
     tail.prints(7).await?;
-    let cascades = tail.changes()?.iter().any(|line| line["op"] == "cascade");
-    ensure!(cascades == (kept.len() < 2), "{kept:?}: {:#?}", tail.changes()?);
+    // A reader's copy of the children.
+    let copy = wait::until("the snapshot ends", SOON, async || {
+        let lines = tail.changes()?;
+        ensure!(kind != Kind::Mysql || lines.iter().any(|line| line["op"] == "snapshot_end"));
+        let mut copy = vec!["1|1".to_owned(), "2|2".to_owned()];
+        for line in lines.iter().filter(|line| line["table"]["name"] == "c") {
+            match line["op"].as_str() {
+                Some("cascade") => {
+                    copy.retain(|row| !row.ends_with(&line["before"]["p"].to_string()))
+                }
+                Some("snapshot_table") => copy.clear(),
+                _ => copy.push(format!("{}|{}", line["after"]["id"], line["after"]["p"])),
+            }
+        }
+        Ok(copy)
+    })
+    .await?;
+    ensure!(copy == kept, "{kept:?}: {:#?}", tail.changes()?);
     Ok(())
 }
 
