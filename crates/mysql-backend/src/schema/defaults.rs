@@ -102,7 +102,10 @@ pub fn filled(
         };
     };
     // With PREPARE or SET STATEMENT, the logged sql_mode is not the one in which the text was read.
-    if default.sql.contains('\\') {
+    // A backslash before a quote is what drivers write with the usual one.
+    let is_usual =
+        |rest: &str| rest.starts_with(['\'', '"']) && !session.has(mode::NO_BACKSLASH_ESCAPES);
+    if !default.sql.split('\\').skip(1).all(is_usual) {
         return Err("has a backslash in its default");
     }
     // The server prints an expression and parses it again.

@@ -104,6 +104,12 @@ fn value(choices: &mut Choices, column: &Column) -> String {
         true if value.contains("-00") => "0".to_owned(),
         // In a key, Debezium takes the year 0 for the zero date.
         true if !column.is_nullable => value.replace("'0000", "'0001"),
+        // A negative one can round to -0, which MariaDB pads to a text that Debezium's driver cannot read.
+        false
+            if matches!(column.kind, Kind::Float(_)) && column.definition.contains("ZEROFILL") =>
+        {
+            value.trim_start_matches('-').to_owned()
+        }
         _ => value,
     }
 }
