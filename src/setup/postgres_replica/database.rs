@@ -111,6 +111,8 @@ impl Database {
             source_types: std::collections::BTreeMap::new(),
             unfit_values: plimsoll_node::config::UnfitValues::Stop,
             max_copy_rate: None,
+            masked: plimsoll_node::config::MaskedColumns::default(),
+            takeover: None,
         };
         let session = log_in(&mut config, url, password).await?;
         Ok((config, session, certificates))

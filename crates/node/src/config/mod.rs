@@ -57,7 +57,9 @@ pub use http::{HttpAccess, OwnHttps};
 pub use load::managed_marker::role_dir;
 pub use load::partial::{Addresses, AgentPart, ConfigFile, Listeners};
 pub use origin::Origin;
-pub use postgres::{PostgresConfig, TypeOverride, UnfitValues};
+pub use postgres::{
+    LastTransaction, MaskedColumns, PostgresConfig, Takeover, TypeOverride, UnfitValues,
+};
 pub use postgres_server::PostgresServerConfig;
 pub use query::QueryConfig;
 pub use raw::schema;

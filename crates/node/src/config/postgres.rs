@@ -7,11 +7,11 @@ use schemars::JsonSchema;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::ServerConfig;
 use super::connection::{RawTlsMode, client_certificate, host, non_empty, port, tls_mode, user};
 use super::error::{Fault, at};
 use super::files::Files;
 use super::units::{OrOff, SizeText};
+use super::{Secret, ServerConfig};
 
 /// Bytes per second.
 const COPY_RATE: (SizeText, SizeText) = (SizeText(1 << 10), SizeText(1 << 40));
@@ -37,6 +37,51 @@ pub struct PostgresConfig {
     pub unfit_values: UnfitValues,
     /// Bytes of rows per second that a copy reads from the source.
     pub max_copy_rate: Option<u64>,
+    /// Only `plimsoll mirror` sets it.
+    pub masked: MaskedColumns,
+    /// Only `plimsoll mirror --from` sets it.
+    pub takeover: Option<Takeover>,
+}
+
+/// The columns whose values must not reach a reader. Each list has `database.table.column`, with commas between.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MaskedColumns {
+    /// They are left out.
+    pub excluded: Option<String>,
+    /// They are hashed.
+    pub hashed: Option<String>,
+    /// The key of that hash.
+    pub key: Option<Secret>,
+}
+
+/// The copy of a mirror whose state directory is lost. A new log begins where that copy ends.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Takeover {
+    /// The id of the lost cluster.
+    pub cluster: Vec<u8>,
+    /// The last transaction that the copy has.
+    pub last: LastTransaction,
+}
+
+/// What tells one transaction of a server's binlog from those of any other.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastTransaction {
+    /// Where it ends.
+    pub end: wal::BinlogPosition,
+    commit_micros: i64,
+    end_crc: u32,
+    gtid: Option<String>,
+}
+
+impl From<&wal::Transaction> for LastTransaction {
+    fn from(one: &wal::Transaction) -> LastTransaction {
+        LastTransaction {
+            end: one.end.clone(),
+            commit_micros: one.commit_micros,
+            end_crc: one.end_crc,
+            gtid: one.gtid.as_ref().map(ToString::to_string),
+        }
+    }
 }
 
 /// A PostgreSQL database that the agent applies the log to, in place of `[agent.server]`. The member is never promoted.
@@ -219,6 +264,8 @@ pub(super) fn validate(raw: RawPostgres, files: &Files) -> Result<PostgresConfig
         unfit_values: raw.unfit_values,
         max_copy_rate: at("agent.postgres.max_copy_rate", raw.max_copy_rate.within(COPY_RATE))?
             .map(|rate| rate.0),
+        masked: MaskedColumns::default(),
+        takeover: None,
     })
 }
 

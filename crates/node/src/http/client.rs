@@ -119,14 +119,23 @@ impl Client {
     }
 
     /// `GET` of an endless response: returns its status and its streamed body. `begins` is the timeout for the start
-    /// of the response.
-    pub fn stream(&self, at: &str, path: &str, begins: Duration) -> Result<(u16, Stream), Error> {
+    /// of the response. `secret` is a header, for a value that must not be in the URL.
+    pub fn stream(
+        &self,
+        at: &str,
+        path: &str,
+        secret: Option<(&str, String)>,
+        begins: Duration,
+    ) -> Result<(u16, Stream), Error> {
         let url = format!("{}://{at}{path}", self.scheme);
         let request = self.agent.get(&url).config().timeout_global(None);
         let request = request.timeout_connect(Some(begins)).timeout_recv_response(Some(begins));
         let mut request = request.build();
         if let Some(bearer) = self.bearer() {
             request = request.header("authorization", bearer);
+        }
+        if let Some((name, value)) = secret {
+            request = request.header(name, value);
         }
         let answer = request.call().map_err(|source| {
             let url = url.clone();

@@ -95,8 +95,9 @@ impl Agent {
             Agent::Own(feeds) => return Ok(Box::new(feeds.open(path)?.map(Ok))),
             Agent::Remote(client, address) => (client, address),
         };
-        let (status, body) =
-            client.stream(address, path, WITHIN).map_err(|error| End::Lost(causes(&error)))?;
+        let (status, body) = client
+            .stream(address, path, None, WITHIN)
+            .map_err(|error| End::Lost(causes(&error)))?;
         if status != 200 {
             let mut text = Vec::new();
             // A refusal is short. If the body cannot be read, only the status is reported.
