@@ -9,6 +9,7 @@
 
 pub(crate) mod daemon;
 mod embedded;
+mod filters;
 mod inspect;
 mod manual;
 mod membership;

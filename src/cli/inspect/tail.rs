@@ -38,14 +38,13 @@ use std::time::Duration;
 use plimsoll_coordinator::Status;
 
 use crate::cli::embedded;
+use crate::cli::filters::{Filters, joined};
 use crate::client::agents::http_address;
 use crate::client::api::Api;
 use crate::client::discovery::{Discovery, is_foreign_loopback};
 use crate::cluster::ConsumerName;
 use crate::explain::{Code, Coded};
-use crate::feed::ExcludedColumns;
 use crate::http::Credentials;
-use crate::setup::table_filter;
 use crate::verify::TableName;
 use agents::Agent;
 use destination::Destination;
@@ -148,21 +147,8 @@ pub struct Args {
 // The options that choose what the lines contain. The agent applies them.
 #[derive(Debug, Clone, clap::Args)]
 struct Content {
-    /// Only these tables: `db.table`, separated by commas. `*` stands for any characters, as in
-    /// `shop.*` or `tenant_*.orders`. Account statements and the DDL of other tables are left out.
-    /// Default: all.
-    #[arg(long, value_name = "TABLES", value_parser = table_filter)]
-    pub tables: Option<String>,
-    /// Leave out these columns: `db.table.column`, separated by commas. `*` stands for any
-    /// characters.
-    #[arg(long, value_name = "COLUMNS", value_parser = columns)]
-    exclude_columns: Option<String>,
-    /// Only warn about a table or column that does not exist, instead of refusing to start.
-    #[arg(long)]
-    allow_missing: bool,
-    /// Keep the stored position, although --tables or --exclude-columns differ from the last run's.
-    #[arg(long)]
-    change_filters: bool,
+    #[command(flatten)]
+    filters: Filters,
     #[command(flatten)]
     conversions: super::Conversions,
     /// Add the columns' SQL types to each row, as `types`.
@@ -177,6 +163,9 @@ struct Content {
     /// With --to: what the position belongs to.
     #[arg(skip)]
     destination: Option<String>,
+    /// What the filters say of columns, from [`crate::feed::Masks::text`].
+    #[arg(skip)]
+    masks: String,
     /// For Kafka.
     #[arg(skip)]
     topics: bool,
@@ -187,21 +176,17 @@ struct Content {
     report_statements: bool,
 }
 
-fn columns(text: &str) -> Result<String, String> {
-    text.parse::<ExcludedColumns>().map(|_| text.to_owned())
-}
-
 impl Content {
     pub fn needs_json(&self) -> bool {
-        self.exclude_columns.is_some() || self.column_types || self.describe_ddl
+        !self.masks.is_empty() || self.column_types || self.describe_ddl
     }
 
     /// Adds the query parameters. An older agent refuses those that it does not know.
     pub fn parameters(&self, has_started: bool, is_sql: bool, mut add: impl FnMut(&str, &str)) {
         let switches = [
             // A table or column that is dropped while the command runs does not end it.
-            ("allow_missing", self.allow_missing || has_started),
-            ("change_filters", self.change_filters),
+            ("allow_missing", self.filters.allow_missing || has_started),
+            ("change_filters", self.filters.change_filters),
             ("column_types", self.column_types),
             ("describe_ddl", self.describe_ddl),
             ("describe_tables", self.describe_tables),
@@ -214,7 +199,13 @@ impl Content {
             add("convert_types", &self.conversions.convert_types.to_string());
         }
         self.destination.iter().for_each(|destination| add("destination", destination));
-        for (name, list) in [("tables", &self.tables), ("exclude_columns", &self.exclude_columns)] {
+        let Filters { tables, exclude_tables, masked, .. } = &self.filters;
+        for (name, list) in [
+            ("tables", &joined(tables)),
+            ("exclude_tables", &joined(exclude_tables)),
+            ("exclude_columns", &masked.excluded),
+            ("hash_columns", &masked.hashed),
+        ] {
             list.iter().for_each(|list| add(name, list));
         }
     }
@@ -270,7 +261,8 @@ fn consumer(text: &str) -> Result<ConsumerName, String> {
 }
 
 /// Runs until `--until`, or until standard output is closed or the feed is refused.
-pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
+    args.content.masks = args.content.filters.read_key()?.text();
     match args.until {
         Some(_) => follow(args).map_err(until::unless_delivered),
         None => follow(args),
@@ -292,7 +284,7 @@ fn follow(mut args: Args) -> anyhow::Result<ExitCode> {
             if args.content.needs_json() || args.resumable || args.snapshot_tables.is_some() =>
         {
             return Err(usage(
-                "--exclude-columns, --column-types, --describe-ddl, --resumable and \
+                "--exclude-columns, --hash-columns, --column-types, --describe-ddl, --resumable and \
                  --snapshot-tables are for --format json",
             ));
         }

@@ -1,6 +1,8 @@
 //! `plimsoll mirror`: an embedded cluster, and a PostgreSQL replica that reads its source's log.
 
+mod columns;
 mod finish;
+mod from;
 mod types;
 
 use std::path::{Path, PathBuf};
@@ -8,12 +10,15 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use plimsoll_coordinator::{MemberStatus, Status};
+use plimsoll_mysql_backend::feed::binlog_start::BinlogStart;
 use plimsoll_mysql_backend::feed::matches;
 use plimsoll_mysql_to_postgres::advice;
-use plimsoll_node::config::PostgresConfig;
+use plimsoll_mysql_to_postgres::detach::MASKED;
+use plimsoll_node::config::{Config, PostgresConfig};
 use plimsoll_replication::report::phase::SEED_STOPPED;
 
 use crate::cli::embedded::{self, Embedded, final_alarm, without_advice};
+use crate::cli::filters::Filters;
 use crate::cli::inspect::seed_progress::describe;
 use crate::cli::recovery::resync;
 use crate::client::agents::Agents;
@@ -69,11 +74,15 @@ pub struct Args {
     /// committed at the start.
     #[arg(long, value_enum, value_name = "WHEN", conflicts_with = "finish")]
     until: Option<embedded::Until>,
+    /// After the loss of the state directory: go on with the existing copy after this GTID set or FILE:POS,
+    /// without copying again. It must be where the copy ends, which a run without this option prints.
+    #[arg(long, value_name = "GTIDS|FILE:POS", value_parser = from::parse)]
+    from: Option<BinlogStart>,
     #[command(flatten)]
-    tables: Tables,
-    /// Accept an entry of --include, --exclude or --type that matches nothing yet, instead of refusing to start.
-    #[arg(long)]
-    allow_missing: bool,
+    filters: Filters,
+    /// Begin each schema's name with this, such as eu_, so that several mirrors can share the database.
+    #[arg(long, value_name = "TEXT", value_parser = PostgresConfig::prefix)]
+    schema_prefix: Option<String>,
     #[command(flatten)]
     types: types::Options,
     #[command(flatten)]
@@ -86,21 +95,20 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         return Err(Usage("TARGET: the URL must start with postgres://".to_owned()).into());
     }
     let to = PostgresUrl::parse(&args.target).map_err(|why| Usage(format!("TARGET: {why}")))?;
-    let is_narrowed = url.bound(&mut args.tables.include).map_err(Usage)?;
-    let entries = [args.tables.include.clone(), args.tables.exclude.clone()].concat();
-    if args.tables.include.is_empty() {
-        args.tables.include.extend(url.tables());
-    }
+    let (masks, has_tables) = (args.filters.read_key()?, !args.filters.tables.is_empty());
+    anyhow::ensure!(masks.is_empty() || !args.finish.finish, finish::refused(MASKED));
+    let is_narrowed = args.filters.bound(&url, None)?;
+    let (include, exclude) = (args.filters.tables.clone(), args.filters.exclude_tables.clone());
+    let entries = [if has_tables { &include[..] } else { &[] }, &exclude].concat();
+    let tables = Tables { include, exclude, schema_prefix: args.schema_prefix.clone() };
     let password = GivenPassword {
         file: args.target_password_file.as_deref(),
         flag: "--target-password-file",
         variable: "PGPASSWORD",
     };
     // Once the move is finished, the source may be gone.
-    let early = args
-        .finish
-        .finish
-        .then(|| block_on(Database::inspect_or_report(&to, &args.tables, &password)));
+    let early =
+        args.finish.finish.then(|| block_on(Database::inspect_or_report(&to, &tables, &password)));
     let early = match early.transpose()?.transpose() {
         Ok(target) => target,
         Err(report) => return args.finish.present(&report).map(|()| ExitCode::SUCCESS),
@@ -110,21 +118,19 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let config_file = Layout::in_directory(&path).config;
     advice::for_mirror(&config_file);
     let mut target =
-        early.map_or_else(|| block_on(Database::inspect(&to, &args.tables, &password)), Ok)?;
+        early.map_or_else(|| block_on(Database::inspect(&to, &tables, &password)), Ok)?;
     let remembered = Remembered::read(&path)?;
     let state = (!args.finish.finish || !remembered.is_running)
         .then(|| StateDir::open(&path))
         .transpose()?;
-    if state.as_ref().is_some_and(StateDir::is_new) && target.owner.is_some() {
-        return Err(server_refused(clean(&format!(
-            "database {} is already the target of another mirror or cluster: pass its --state-dir, or a \
-             --schema-prefix, or name another database",
-            to.database
-        )))
-        .into());
+    target.config.masked = args.filters.masked.clone();
+    let copy = block_on(target.existing_copy())?;
+    if let Some(state) = &state {
+        from::apply(args.from.as_ref(), (state, &source), (&mut target, &copy))?;
     }
-    check_filters(&args, &entries, (&source, &target), &remembered)?;
-    let choice = (target.owner.is_none(), args.allow_missing);
+    check_tables(&args, &entries, &source, &remembered)?;
+    block_on(columns::check(&args.filters, &masks, (&source, &target.config), &copy))?;
+    let choice = (target.owner.is_none(), args.filters.allow_missing);
     let has_open_types =
         block_on(args.types.settle(&mut target.config, (&source, &remembered), choice))?;
     let Some(mut state) = state else {
@@ -132,8 +138,18 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         return args.finish.run(&config_file).map(|()| ExitCode::SUCCESS);
     };
     state.has_narrowed_filter = is_narrowed;
-    let config = state.configure(&source, Some(&target))?;
+    let config = from::start_there(state.configure(&source, Some(&target))?, &target.config);
     state.set_types_open(has_open_types)?;
+    follow(args, state, config, (&source, config_file))
+}
+
+/// Runs until it is stopped, or `--until` or `--finish` end it.
+fn follow(
+    args: Args,
+    state: StateDir,
+    config: Config,
+    (source, config_file): (&Source, PathBuf),
+) -> anyhow::Result<ExitCode> {
     note(format!("mirroring {}; the state is in {}", source.description, state.path.display()));
     note(format!("check it with {} and {}", advice::command("status"), advice::command("verify")));
     let mut mirror = Mirror { may_resync: args.resync, ..Mirror::default() };
@@ -170,7 +186,7 @@ fn state_path(
     to: &PostgresUrl,
 ) -> anyhow::Result<PathBuf> {
     let [database, prefix] =
-        [&url.database, &args.tables.schema_prefix].map(|it| it.as_deref().unwrap_or_default());
+        [&url.database, &args.schema_prefix].map(|it| it.as_deref().unwrap_or_default());
     let job = format!(
         "{}\n{database}\n{}:{}\n{}\n{prefix}",
         source.address, to.login.host, to.login.port, to.database
@@ -180,22 +196,20 @@ fn state_path(
 }
 
 /// `entries` are those of the command line.
-fn check_filters(
+fn check_tables(
     args: &Args,
     entries: &[String],
-    (source, target): (&Source, &Database),
+    source: &Source,
     remembered: &Remembered,
 ) -> anyhow::Result<()> {
     // A table that is dropped later does not stop the mirror.
     let accepted = remembered.target.as_ref().map(|it| [&it.include[..], &it.exclude].concat());
     let accepted = accepted.unwrap_or_default();
-    let mut added = entries.iter().filter(|entry| !args.allow_missing && !accepted.contains(entry));
+    let mut added =
+        entries.iter().filter(|entry| !args.filters.allow_missing && !accepted.contains(entry));
     if let Some(first) = added.next() {
         let tables = block_on(source.tables())?;
         [first].into_iter().chain(added).try_for_each(|entry| refuse_unmatched(entry, &tables))?;
-    }
-    if target.owner.is_some() {
-        block_on(target.check_filters())?;
     }
     Ok(())
 }

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use plimsoll_mysql_backend::feed::binlog_start::{BinlogStart, in_form_of, inside};
-use plimsoll_node::config::ServerConfig;
+use plimsoll_node::config::{LastTransaction, ServerConfig};
 use wal::BinlogPosition;
 
 use crate::binlog::{GtidSet, GtidState};
@@ -41,6 +41,21 @@ pub(crate) async fn locate(
         BinlogStart::Gtids(gtids) => Box::pin(binlog.by_gtids(gtids)).await?,
     };
     Ok(found.map_err(|why| start.refusal(&why))?)
+}
+
+/// Whether this is the server's own transaction. [`locate`] has accepted its end.
+pub(crate) async fn has(server: &ServerConfig, wanted: &LastTransaction) -> anyhow::Result<bool> {
+    let binlog = Box::pin(Binlog::read(server)).await?;
+    let mut tail = binlog.open(&wanted.end).await?;
+    loop {
+        match tail.next().await? {
+            Tailed::Transaction(one, _) | Tailed::LastPiece(one, _) if one.end >= wanted.end => {
+                return Ok(LastTransaction::from(&one) == *wanted);
+            }
+            Tailed::Heartbeat { position } if position >= wanted.end => return Ok(false),
+            _ => {}
+        }
+    }
 }
 
 fn file_start(position: &BinlogPosition) -> BinlogPosition {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use plimsoll_node::config::{
-    AgentConfig, Config, Encryption, MemberConfig, PostgresConfig, Secret, Spool,
+    AgentConfig, Backend, Config, Encryption, MemberConfig, PostgresConfig, Secret, Spool,
 };
 
 use super::{Source, second_log};
@@ -197,7 +197,13 @@ impl StateDir {
         let text =
             self.agent(TARGET, layout, 4) + &config_text::postgres(&target.config, PASSWORD_KEY);
         let agent = write(layout, &text, &target.config.connection.password)?.agent;
-        Ok(AgentConfig { spool: Some(self.spool()), ..agent.context("the target has no agent")? })
+        let mut agent = agent.context("the target has no agent")?;
+        // The file has neither.
+        if let Backend::PostgresReplica(own) = &mut agent.backend {
+            (own.masked, own.takeover) =
+                (target.config.masked.clone(), target.config.takeover.clone());
+        }
+        Ok(AgentConfig { spool: Some(self.spool()), ..agent })
     }
 
     /// Refuses a job that needs what the log may lack.

@@ -4,8 +4,10 @@ use plimsoll_mysql_backend::feed::snapshot::export::REQUIRED;
 use plimsoll_mysql_to_postgres::connect::Session;
 use plimsoll_mysql_to_postgres::detach::Report;
 use plimsoll_mysql_to_postgres::layout::Selection;
-use plimsoll_mysql_to_postgres::store::{self, Catalog, Owner};
-use plimsoll_node::config::{PostgresConfig, ServerConfig, TlsMode};
+use plimsoll_mysql_to_postgres::store::{self, Catalog, Owner, Settings};
+use plimsoll_node::config::{
+    LastTransaction, MaskedColumns, PostgresConfig, ServerConfig, TlsMode,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::MemberName;
@@ -72,6 +74,14 @@ pub(crate) struct Database {
     certificates: ServerCertificates,
 }
 
+/// What earlier runs of a mirror have left in a database.
+#[derive(Default)]
+pub(crate) struct ExistingCopy {
+    pub has_tables: bool,
+    pub settings: Option<Settings>,
+    pub last_transaction: Option<LastTransaction>,
+}
+
 impl Database {
     pub async fn inspect(
         url: &PostgresUrl,
@@ -111,7 +121,7 @@ impl Database {
             source_types: std::collections::BTreeMap::new(),
             unfit_values: plimsoll_node::config::UnfitValues::Stop,
             max_copy_rate: None,
-            masked: plimsoll_node::config::MaskedColumns::default(),
+            masked: MaskedColumns::default(),
             takeover: None,
         };
         let session = log_in(&mut config, url, password).await?;
@@ -147,14 +157,22 @@ impl Database {
         })
     }
 
-    /// Refuses filters that would leave a copied table behind.
-    pub(crate) async fn check_filters(&self) -> anyhow::Result<()> {
-        let check = async {
+    /// Also refuses filters that would leave a copied table behind.
+    pub(crate) async fn existing_copy(&self) -> anyhow::Result<ExistingCopy> {
+        if self.owner.is_none() {
+            return Ok(ExistingCopy::default());
+        }
+        let read = async {
             let session = Box::pin(Session::connect(&self.config)).await?;
             let catalog = Catalog::read(&session).await?;
-            store::deselected::refuse(&session, &catalog, &Selection::new(&self.config)).await
+            store::deselected::refuse(&session, &catalog, &Selection::new(&self.config)).await?;
+            Ok::<_, plimsoll_mysql_to_postgres::Error>(ExistingCopy {
+                has_tables: !catalog.schema.tables.is_empty(),
+                settings: catalog.settings,
+                last_transaction: store::takeover::last_transaction(&session).await?,
+            })
         };
-        check.await.map_err(|error| refused(&error))
+        read.await.map_err(|error| refused(&error))
     }
 
     /// Refuses anything that would stop the agent, and describes the agent's next steps.

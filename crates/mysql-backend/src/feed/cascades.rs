@@ -107,7 +107,7 @@ impl Cascades {
         let is_unlogged =
             row.flags & (RowsEvent::NO_FOREIGN_KEY_CHECKS | RowsEvent::CASCADES_ARE_ROWS) == 0;
         let Some(before) = row.before.as_ref().filter(|_| is_unlogged) else { return Vec::new() };
-        if self.sql && self.tables.0.is_empty() {
+        if self.sql && self.tables.is_all() {
             return Vec::new();
         }
         if self.keys.is_none() {

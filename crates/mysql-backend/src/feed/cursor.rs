@@ -30,6 +30,7 @@ pub struct Cursor {
 fn checksum(tables: &Tables, added: Option<&Tables>) -> u32 {
     let text = |tables: &Tables| {
         let mut entries: Vec<_> = tables.0.iter().map(|entry| entry.text()).collect();
+        entries.extend(tables.1.iter().map(|entry| format!("-{}", entry.text())));
         entries.sort();
         entries.join(",")
     };

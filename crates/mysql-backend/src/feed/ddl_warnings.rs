@@ -8,7 +8,10 @@ use crate::catalog::TableName;
 use crate::schema::{Ddl, Effect};
 
 /// Each selected table that the DDL gives a new name, with its first name. A swap goes through a third name.
-pub(super) fn moved<'a>(ddl: &'a Ddl, tables: &Tables) -> Vec<(&'a TableName, &'a TableName)> {
+pub(super) fn moved_to<'a>(
+    ddl: &'a Ddl,
+    selected: &dyn Fn(&TableName) -> bool,
+) -> Vec<(&'a TableName, &'a TableName)> {
     let step = match ddl.effect {
         Effect::Rename => 2,
         // It may have several RENAME clauses, of which the last counts.
@@ -22,7 +25,7 @@ pub(super) fn moved<'a>(ddl: &'a Ddl, tables: &Tables) -> Vec<(&'a TableName, &'
             None => moved.push((new, old)),
         }
     }
-    moved.retain(|(new, _)| tables.wants_name(&new.0, &new.1));
+    moved.retain(|(new, _)| selected(new));
     moved
 }
 
@@ -31,7 +34,7 @@ pub(super) fn of(ddl: &Ddl, lsn: Lsn, tables: &Tables) -> Option<Warning> {
     let selected = |table: &&TableName| tables.wants_name(&table.0, &table.1);
     let mut changed: Vec<&TableName> = match ddl.changes_rows {
         true => ddl.tables.iter().filter(selected).collect(),
-        false => moved(ddl, tables)
+        false => moved_to(ddl, &|table| selected(&table))
             .iter()
             .filter(|(_, old)| !selected(old))
             .map(|(new, _)| *new)

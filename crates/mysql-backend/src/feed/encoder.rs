@@ -21,7 +21,7 @@ use super::monitor::Monitor;
 use super::shaping::{NO_SERVER, Shaping};
 use super::{
     Committed, Definitions, Error, Language, Out, Shape, Step, Tables, Warning, ddl_warnings,
-    described, is_partial, line, numbered, topics,
+    described, is_partial, line, literals, numbered, topics,
 };
 use crate::schema::{Ddl, TableName};
 
@@ -96,7 +96,7 @@ impl Encoder {
         let Content { tables, shape, language, report_statements, catch_up } = content;
         let sql = matches!(language, Language::Sql(_));
         Encoder {
-            cascades: Cascades::new(tables.clone(), shape.excluded.clone(), sql),
+            cascades: Cascades::new(tables.clone(), shape.masks.all(), sql),
             shaping: Shaping::new(shape, Arc::clone(&definitions)),
             numbered: numbered::Numbered::default(),
             generated: Generated::default(),
@@ -139,6 +139,7 @@ impl Encoder {
         let token = Token { cluster: log.records.local.cluster(), epoch: step.epoch, timestamp };
         let envelope = Envelope::new(self.token_text(&token), lsn, timestamp, one);
         self.definitions.advance(lsn);
+        self.shaping.exposure.check_keys(&self.tables, lsn)?;
         if changes.has_dml() && !self.report_statements {
             log.changes(step)?.map_or(Ok(()), |again| self.refuse_statements(again, &envelope))?;
         }
@@ -184,9 +185,9 @@ impl Encoder {
                 && is_dml(&text, &event)
                 && self.tables.may_be_changed_by(&database, &text, &event)
             {
-                let shown = match self.shaping.shape.excluded.0.is_empty() {
+                let shown = match self.shaping.shape.masks.is_empty() {
                     true => excerpt(&text),
-                    false => "(hidden, because columns are excluded)".to_owned(),
+                    false => "(hidden, because columns are excluded or hashed)".to_owned(),
                 };
                 return Err(line::statement_error(&self.language, envelope, &shown));
             }
@@ -310,8 +311,12 @@ impl Encoder {
             if is_wanted {
                 ddl.changes_rows |= rewrite.values;
                 if topics && topics::may_be_affected_by(&ddl) {
-                    topics::check(&self.tables, &self.shaping.shape.excluded, &self.definitions)
-                        .map_err(|why| Error::NoTopic { lsn, why })?;
+                    topics::check(
+                        &self.tables,
+                        &self.shaping.shape.masks.excluded,
+                        &self.definitions,
+                    )
+                    .map_err(|why| Error::NoTopic { lsn, why })?;
                 }
                 let has_rows = current.class == TransactionClass::CreateSelect
                     || !current.dialect.mariadb && may_precede_rows(text, event);
@@ -381,6 +386,10 @@ impl Encoder {
                     dialect.mariadb,
                     &mut self.warnings,
                 )?;
+                row.after
+                    .iter()
+                    .try_for_each(|image| shape.check(image))
+                    .map_err(|what| line::unrepresentable(envelope, &what))?;
                 row.before.iter_mut().chain(&mut row.after).for_each(|image| shape.apply(image));
                 check_values(&row).map_err(|why| line::undecodable(envelope, why))?;
                 opening.write(place, row.operation.name(), out)?;
@@ -389,11 +398,7 @@ impl Encoder {
             (Item::Change(Change::Statement { database, text, event }), _) => {
                 let is_ddl = !is_dml(&text, &event);
                 opening.write(place, if is_ddl { "ddl" } else { "statement" }, out)?;
-                write_statement(
-                    (&database, &text, &event),
-                    is_ddl && self.shaping.shape.describe_ddl,
-                    out,
-                )?;
+                write_statement((&database, &text, &event), &self.shaping.shape, out)?;
                 if is_ddl && !self.unlogged.is_empty() {
                     field("unlogged", &std::mem::take(&mut self.unlogged), out)?;
                 }
@@ -426,13 +431,15 @@ fn is_ddl(change: &Change) -> bool {
 
 fn write_statement(
     (database, text, event): (&str, &str, &Event),
-    describes: bool,
+    shape: &Shape,
     out: &mut Out<'_>,
 ) -> io::Result<()> {
     out.write_all(b",\"table\":null,\"before\":null,\"after\":null")?;
     field("default_database", &database, out)?;
-    field("statement", &credentials::hide(text, event), out)?;
-    if describes {
+    let shown = credentials::hide(text, event);
+    let masked = literals::hide(&shape.masks, (database, &shown, event));
+    field("statement", &masked.as_deref().unwrap_or(&shown), out)?;
+    if shape.describe_ddl && !is_dml(text, event) {
         let Ddl { kind, database, tables, .. } = Ddl::of(database, text, event);
         let tables = tables.into_iter().map(Into::into).collect();
         field("ddl", &Description { kind, database, tables }, out)?;

@@ -30,16 +30,9 @@ pub enum Error {
         #[source]
         what: Inexpressible,
     },
-    /// DDL has given the values of excluded columns other names.
-    #[error(
-        "from LSN {lsn} on, the values of an excluded column would be delivered as {columns}. Add that to \
-         --exclude-columns, and pass --change-filters --allow-missing"
-    )]
-    Exposed {
-        lsn: Lsn,
-        /// As entries of the filter.
-        columns: String,
-    },
+    /// The values of masked columns would have other names, or a cascade needs them.
+    #[error("from LSN {lsn} on, {why}")]
+    Exposed { lsn: Lsn, why: String },
     /// DDL after which the server may or may not cascade.
     #[error(
         "the changes of {tables} cannot be known after LSN {lsn}: {why}. Then add --snapshot-tables {tables} \

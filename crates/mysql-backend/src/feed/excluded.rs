@@ -1,5 +1,6 @@
-//! Which columns a consumer must not get.
+//! A list of columns.
 
+use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use super::pattern::Pattern;
@@ -26,7 +27,7 @@ impl FromStr for ExcludedColumns {
         };
         if text.split(',').count() > ENTRIES_MAX {
             return Err(format!(
-                "more than {ENTRIES_MAX} columns are excluded: use * in their names"
+                "more than {ENTRIES_MAX} columns are listed: use * in their names"
             ));
         }
         text.split(',').map(one).collect::<Result<_, _>>().map(ExcludedColumns)
@@ -34,6 +35,13 @@ impl FromStr for ExcludedColumns {
 }
 
 impl ExcludedColumns {
+    /// In one spelling.
+    pub(super) fn text(&self) -> String {
+        let one =
+            |(entry, column): &(Entry, Pattern)| format!("{}.{}", entry.text(), column.as_str());
+        Vec::from_iter(self.0.iter().map(one).collect::<BTreeSet<_>>()).join(",")
+    }
+
     /// The patterns for this table's columns. Case is ignored, since leaving out too much is the smaller harm.
     pub(super) fn of(&self, database: &str, table: &str) -> Vec<&Pattern> {
         let own = self.0.iter().filter(|(entry, _)| entry.matches_in_any_case(database, table));

@@ -72,8 +72,7 @@ impl Reading {
             .previous()
             .into_iter()
             .for_each(|position| definitions.advance(position));
-        let warnings =
-            Filters { tables, excluded: &shaping.shape.excluded, definitions }.warnings();
+        let warnings = Filters { tables, masks: &shaping.shape.masks, definitions }.warnings();
         let sender = self.sender.clone();
         let send = |chunk| {
             sender.blocking_send(chunk).map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))

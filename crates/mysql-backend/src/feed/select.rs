@@ -10,10 +10,28 @@ use crate::apply::sql::statement::Statement;
 
 /// A longer filter belongs in the consumer.
 pub(super) const ENTRIES_MAX: usize = 1000;
+/// The endings of the tables that gh-ost and pt-online-schema-change put beside the one that they alter.
+const SHADOW_ENDINGS: [&str; 5] = ["_gho", "_ghc", "_del", "_new", "_old"];
+/// Digits of the time that gh-ost can put into the old table's name.
+const TIME_DIGITS: usize = 14;
 
-/// `db.table`, with `,` between. In both names, `*` stands for any characters. Empty: all.
+/// `db.table`, with `,` between. In both names, `*` stands for any characters. Empty: all. The second list has the
+/// tables that are left out all the same.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Tables(pub(super) Vec<Entry>);
+pub struct Tables(pub(super) Vec<Entry>, pub(super) Vec<Entry>);
+
+/// The table's name, and for a shadow table also those that its original can have.
+pub fn original_names(table: &str) -> impl Iterator<Item = &str> {
+    let inner =
+        SHADOW_ENDINGS.iter().find_map(|ending| table.strip_prefix('_')?.strip_suffix(ending));
+    let is_time =
+        |text: &str| text.len() == TIME_DIGITS && text.bytes().all(|byte| byte.is_ascii_digit());
+    let inner = inner.map(|inner| {
+        inner.rsplit_once('_').filter(|(_, end)| is_time(end)).map_or(inner, |(name, _)| name)
+    });
+    // If a name is taken, pt-online-schema-change adds underscores.
+    std::iter::once(table).chain(std::iter::successors(inner, |inner| inner.strip_prefix('_')))
+}
 
 /// One `db.table`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,11 +88,25 @@ impl FromStr for Tables {
         if all.len() > ENTRIES_MAX {
             return Err(BadTables(format!("{} …", text.chars().take(80).collect::<String>())));
         }
-        Ok(Tables(all))
+        Ok(Tables(all, Vec::new()))
     }
 }
 
 impl Tables {
+    /// Without these tables, and the shadow tables that have their rows.
+    #[must_use]
+    pub fn without(self, excluded: Tables) -> Tables {
+        Tables(self.0, excluded.0)
+    }
+
+    pub(super) fn is_all(&self) -> bool {
+        self.0.is_empty() && self.1.is_empty()
+    }
+
+    fn excludes(&self, database: &str, table: &str) -> bool {
+        self.1.iter().any(|entry| original_names(table).any(|name| entry.matches(database, name)))
+    }
+
     /// Names are case-sensitive.
     pub fn wants(&self, table: &Table) -> bool {
         self.wants_name(&table.database, &table.name)
@@ -82,7 +114,7 @@ impl Tables {
 
     pub(super) fn wants_change(&self, change: &Change) -> bool {
         match change {
-            _ if self.0.is_empty() => true,
+            _ if self.is_all() => true,
             Change::Row(row) => self.wants(&row.table),
             Change::Statement { database, text, event } => {
                 let (session, flavor) = unicode_session(event);
@@ -96,13 +128,15 @@ impl Tables {
         statement.concerns(|database, table| {
             let database = String::from_utf8_lossy(database.unwrap_or(default_database.as_bytes()));
             let table = String::from_utf8_lossy(table);
-            self.0.iter().any(|entry| entry.matches_in_any_case(&database, &table))
+            let is_named = |entry: &Entry| entry.matches_in_any_case(&database, &table);
+            (self.0.is_empty() || self.0.iter().any(is_named)) && !self.excludes(&database, &table)
         })
     }
 
     /// As [`Tables::wants`].
     pub fn wants_name(&self, database: &str, table: &str) -> bool {
-        self.0.is_empty() || self.0.iter().any(|entry| entry.matches(database, table))
+        (self.0.is_empty() || self.0.iter().any(|entry| entry.matches(database, table)))
+            && !self.excludes(database, table)
     }
 
     /// Whether any table of the database may be wanted.

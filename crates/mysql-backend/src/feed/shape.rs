@@ -8,15 +8,15 @@ use plimsoll_mysql::changes::line::{RowFormat, field};
 use plimsoll_mysql::changes::{Row, Table, Value};
 use serde::{Serialize, Serializer};
 
-use super::ExcludedColumns;
 use super::described::Known;
 use super::sql::uuid;
+use super::{HashKey, Mask, Masks};
 
 /// A consumer's output options.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Shape {
-    /// Left out of rows, keys and types.
-    pub excluded: ExcludedColumns,
+    /// Excluded columns are left out of rows, keys and types.
+    pub masks: Masks,
     /// Text in legacy character sets is converted.
     pub convert_charsets: bool,
     /// MariaDB's UUID, INET4 and INET6 values are text.
@@ -43,6 +43,8 @@ pub(super) struct TableShape {
     types: Vec<u8>,
     /// Empty if no column is excluded.
     excluded: Vec<bool>,
+    /// Empty if no column is hashed.
+    hashed: Vec<Option<HashKey>>,
     /// Empty if no column is converted.
     to_text: Vec<Option<ToText>>,
 }
@@ -68,11 +70,19 @@ impl Shape {
     pub(super) fn of(
         &self,
         table: &Arc<Table>,
-        types: Vec<String>,
+        mut types: Vec<String>,
         known: Known<'_>,
     ) -> TableShape {
-        let patterns = self.excluded.of(&table.database, &table.name);
-        let is_excluded = |name: &str| patterns.iter().any(|it| it.matches_in_any_case(name));
+        let mask = |column: &str| self.masks.of((&table.database, &table.name), column);
+        let is_excluded = |name: &str| mask(name) == Some(Mask::Excluded);
+        let key = |name: &str| self.masks.key().filter(|it| mask(name) == Some(Mask::Hashed(it)));
+        let mut hashed: Vec<_> = table.columns.iter().map(|it| key(&it.name).cloned()).collect();
+        for (kind, _) in types.iter_mut().zip(&hashed).filter(|(_, key)| key.is_some()) {
+            HashKey::TYPE.clone_into(kind);
+        }
+        if hashed.iter().all(Option::is_none) {
+            hashed.clear();
+        }
         let mut excluded: Vec<bool> =
             table.columns.iter().map(|it| is_excluded(&it.name)).collect();
         let to_text = |kind: &String| match kind.as_str() {
@@ -103,22 +113,51 @@ impl Shape {
         if to_text.iter().all(Option::is_none) {
             to_text.clear();
         }
-        TableShape { format: RowFormat::new(&table), table, types: types_field, excluded, to_text }
+        TableShape {
+            format: RowFormat::new(&table),
+            table,
+            types: types_field,
+            excluded,
+            hashed,
+            to_text,
+        }
     }
 }
 
 impl TableShape {
+    /// Whether the reader gets the values of the key as they are.
+    pub fn shows_key(&self) -> bool {
+        self.table.key.iter().all(|at| self.hashed.get(*at).is_none_or(Option::is_none))
+    }
+
+    /// Fails, and says at what, if the row has only the changes to a hashed document.
+    pub fn check(&self, row: &Row) -> Result<(), String> {
+        let is_hashed = |at: usize| self.hashed.get(at).is_some_and(Option::is_some);
+        let mut values = row.values.iter().filter(|_| !self.hashed.is_empty());
+        match values.find(|(at, value)| is_hashed(*at) && matches!(value, Value::Differences(_))) {
+            Some((at, _)) => Err(format!(
+                "a partial update of the hashed column {} of {} (set binlog_row_image=FULL)",
+                self.table.columns[*at].name,
+                self.table.display()
+            )),
+            None => Ok(()),
+        }
+    }
+
     pub fn apply(&self, row: &mut Row) {
         if !self.excluded.is_empty() {
             row.values.retain(|(at, _)| self.excluded.get(*at) != Some(&true));
         }
-        if !self.to_text.is_empty() {
+        if !self.to_text.is_empty() || !self.hashed.is_empty() {
             row.values.iter_mut().for_each(|(at, value)| self.convert(*at, value));
         }
     }
 
     pub fn convert(&self, column: usize, value: &mut Value) {
-        if let (Some(Some(to_text)), Value::Bytes { bytes, .. }) =
+        if let Some(Some(key)) = self.hashed.get(column) {
+            // No line is written with a value that is not known.
+            *value = key.hash(value).unwrap_or(Value::UnknownLabel);
+        } else if let (Some(Some(to_text)), Value::Bytes { bytes, .. }) =
             (self.to_text.get(column), &*value)
             && let Some(text) = to_text(bytes)
         {

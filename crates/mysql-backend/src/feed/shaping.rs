@@ -31,7 +31,7 @@ pub(super) struct Shaping {
 
 impl Shaping {
     pub fn new(shape: Shape, definitions: Arc<Definitions>) -> Shaping {
-        let exposure = Exposure::new(shape.excluded.clone(), Arc::clone(&definitions));
+        let exposure = Exposure::new(shape.masks.clone(), Arc::clone(&definitions));
         Shaping { shape, exposure, definitions, tables: HashMap::new(), reported: HashSet::new() }
     }
 
@@ -68,9 +68,9 @@ impl Shaping {
                 let declared = is_open.then(|| self.declared(&name, &column.name, warnings));
                 types.push(declared.transpose()?.flatten().map_or(logged, str::to_owned));
             }
-        } else if !self.shape.excluded.of(&name.0, &name.1).is_empty() {
+        } else if !self.shape.masks.patterns(&name.0, &name.1).is_empty() {
             let what = format!(
-                "a row of {} without column names, from which no column can be excluded (skip its transaction \
+                "a row of {} without column names, from which no column can be excluded or hashed (skip its transaction \
                  with the token {})",
                 table.display(),
                 envelope.token

@@ -8,7 +8,7 @@ use plimsoll_node::explain::Code;
 use super::definitions::{Answer, Definitions, Question, Scope};
 use super::pattern::Pattern;
 use super::select::Entry;
-use super::{ExcludedColumns, Tables, Warning};
+use super::{Masks, Tables, Warning};
 use crate::schema::Table;
 
 /// Ends each refusal.
@@ -17,7 +17,7 @@ pub(super) const ALLOW: &str = "Correct it, or pass --allow-missing (allow_missi
 /// The filters of one feed. `definitions` is at its start.
 pub struct Filters<'a> {
     pub tables: &'a Tables,
-    pub excluded: &'a ExcludedColumns,
+    pub masks: &'a Masks,
     /// Asked on the calling thread.
     pub definitions: &'a Definitions,
 }
@@ -37,8 +37,13 @@ impl Filters<'_> {
     }
 
     fn findings(&self, counts_databases: bool) -> Vec<String> {
-        let tables = self.tables.0.iter().filter_map(|entry| self.table(entry, counts_databases));
-        let columns = self.excluded.0.iter();
+        let tables = self
+            .tables
+            .0
+            .iter()
+            .chain(&self.tables.1)
+            .filter_map(|entry| self.table(entry, counts_databases));
+        let columns = self.masks.entries();
         let columns = columns.filter_map(|(entry, column)| self.column(entry, column));
         tables.chain(columns).collect()
     }
@@ -77,7 +82,7 @@ impl Filters<'_> {
             let first = &tables.first()?[at];
             tables.iter().all(|name| name[at] == *first).then(|| first.clone())
         };
-        let text = format!("the excluded column {}.{}", entry.text(), column.as_str());
+        let text = format!("the column filter {}.{}", entry.text(), column.as_str());
         if tables.is_empty() {
             return (!self.existed(entry, &listed)).then(|| format!("{text} matches no table"));
         }

@@ -126,7 +126,8 @@ impl Replica {
             }
             let converted = self.catalog.current(&link.child).and_then(|(table, layout)| {
                 let convert = |values: &[&Value]| {
-                    let (mut out, converter) = (Vec::new(), Converter { table, layout });
+                    let (mut out, converter) =
+                        (Vec::new(), Converter { table, layout, selection: &self.selection });
                     let mut pairs = link.columns.iter().zip(&link.parent_columns);
                     pairs
                         .try_for_each(|(own, at)| converter.cell(*own, values[*at], &mut out))

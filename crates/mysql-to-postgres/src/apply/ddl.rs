@@ -43,6 +43,13 @@ impl Replica {
             return Ok(());
         }
         self.flush().await?;
+        let context = &self.catalog.schema.context;
+        let selected =
+            |name: &(String, String)| self.selection.wants(&context.table_name(&name.0, &name.1));
+        self.selection
+            .masks
+            .check_statement((database, text, event), selected)
+            .map_err(Error::Refused)?;
         let statement = Statement {
             text,
             database,
@@ -228,8 +235,9 @@ impl Replica {
             _ => return self.start_empty(after, None),
         };
         let mut new = self.place(Layout::of(after, &self.selection)?, Some(old));
-        let mut steps = Reshape { before, old, after, origins: &change.origins }
-            .steps(&mut new, &self.catalog.counter)?;
+        let mut steps =
+            Reshape { before, old, after, origins: &change.origins, selection: &self.selection }
+                .steps(&mut new, &self.catalog.counter)?;
         if change.emptied {
             steps.sql.insert(0, format!("TRUNCATE {}", new.quoted()));
         }
@@ -270,9 +278,8 @@ impl Replica {
             match (self.selection.replicates(table), self.catalog.layouts.get(name)) {
                 (false, Some(_)) => excluded.push(name.clone()),
                 (true, None) => outdated.push((name.clone(), "it is newly included")),
-                (true, Some(layout)) if !fits(layout) => {
-                    outdated.push((name.clone(), "its types have changed in the configuration"))
-                }
+                (true, Some(layout)) if !fits(layout) => outdated
+                    .push((name.clone(), "its types or columns have changed in the configuration")),
                 _ => {}
             }
         }

@@ -74,7 +74,9 @@ impl Privileges {
             client.batch_execute(row.try_get(2)?).await?;
         }
         let exists = |name: &String| {
-            layout.is_none_or(|layout| layout.columns.iter().any(|one| one.name == *name))
+            layout.is_none_or(|layout| {
+                layout.columns.iter().any(|one| one.name == *name && one.is_stored())
+            })
         };
         for (_, grant) in
             self.grants.iter().filter(|(column, _)| column.as_ref().is_none_or(exists))
@@ -118,7 +120,7 @@ async fn create(client: &Client, what: &str, sql: &str) -> Result<(), Error> {
 
 /// What a replacement of `table` would lose.
 async fn unmovable(client: &Client, table: &Layout) -> Result<Vec<Row>, Error> {
-    let own: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
+    let own: Vec<&str> = table.stored().map(|at| table.columns[at].name.as_str()).collect();
     let sql = format!("{UNMOVABLE} UNION ALL {ADDED_COLUMNS}");
     Ok(client.query(&sql, &[&table.quoted(), &own]).await?)
 }

@@ -108,8 +108,7 @@ pub(super) async fn run(client: &Client, moves: &[Move]) -> Result<(), Error> {
 
 /// Gives `table` the rows of `loaded`, and drops that. Slower than a move, but users' views stay as they are.
 pub(super) async fn refill(client: &Client, table: &Layout, loaded: &Layout) -> Result<(), Error> {
-    let names: Vec<String> = table.columns.iter().map(|column| quoted(&column.name)).collect();
-    let (to, from, names) = (table.quoted(), loaded.quoted(), names.join(","));
+    let (to, from, names) = (table.quoted(), loaded.quoted(), table.list(table.stored()));
     let sql = format!(
         "TRUNCATE {to}; INSERT INTO {to} ({names}) SELECT {names} FROM {from}; DROP TABLE {from}; {}",
         waiting::retract(table)

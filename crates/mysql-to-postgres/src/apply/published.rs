@@ -7,8 +7,8 @@ use super::reshape::Steps;
 use super::waiting;
 use crate::Error;
 use crate::connect::Session;
-use crate::layout::Layout;
 use crate::layout::names::quoted;
+use crate::layout::{Column, Layout};
 
 /// A statement for each table that an earlier release has created without a replica identity, once that matters.
 const UNIDENTIFIED: &str = "SELECT format('ALTER TABLE %s REPLICA IDENTITY FULL', c.oid::regclass) \
@@ -43,18 +43,22 @@ pub(super) async fn reload(
     })
 }
 
+fn stored(layout: &Layout) -> impl Iterator<Item = &Column> {
+    layout.stored().map(|at| &layout.columns[at])
+}
+
 fn steps(old: &Layout, loaded: &Layout, new: &Layout) -> Steps {
     let table = new.quoted();
     let (mut sql, mut retypes) = (vec![format!("TRUNCATE {table}")], false);
     for layout in [old, loaded] {
         sql.extend(layout.indexes.iter().map(|index| layout.drop_index(index)));
     }
-    let is_kept = |name: &String| new.columns.iter().any(|column| column.name == *name);
-    let dropped = old.columns.iter().filter(|column| !is_kept(&column.name));
+    let is_kept = |name: &String| stored(new).any(|column| column.name == *name);
+    let dropped = stored(old).filter(|column| !is_kept(&column.name));
     let mut clauses: Vec<String> =
         dropped.map(|column| format!("DROP COLUMN {}", quoted(&column.name))).collect();
-    for column in &new.columns {
-        let Some(before) = old.columns.iter().find(|before| before.name == column.name) else {
+    for column in stored(new) {
+        let Some(before) = stored(old).find(|before| before.name == column.name) else {
             clauses.push(format!("ADD COLUMN {}", new.definition(column)));
             continue;
         };
@@ -68,7 +72,7 @@ fn steps(old: &Layout, loaded: &Layout, new: &Layout) -> Steps {
     sql.push(format!("ALTER TABLE {table} {}", clauses.join(",")));
     sql.extend(new.primary_key().is_none().then(|| new.identify_by_whole_row()));
     sql.extend(new.indexes.iter().map(|index| new.create_index(index)));
-    let (names, from) = (new.list(0..new.columns.len()), loaded.quoted());
+    let (names, from) = (new.list(new.stored()), loaded.quoted());
     sql.push(format!(
         "INSERT INTO {table} ({names}) SELECT {names} FROM {from}; DROP TABLE {from}"
     ));

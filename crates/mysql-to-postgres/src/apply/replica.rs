@@ -9,6 +9,7 @@ use std::time::Duration;
 use plimsoll_mysql::changes::Changes;
 use plimsoll_mysql_backend::feed::{Ask, Committed, Step};
 use plimsoll_mysql_backend::seed::message::Cursor;
+use plimsoll_node::config::LastTransaction;
 use plimsoll_node::explain::{Code, Coded};
 use tokio::time::Instant;
 use wal::{LogReader, Lsn, Record};
@@ -75,6 +76,8 @@ pub(super) struct Replica {
     pub staging: Option<Staging>,
     /// With the open transaction and the pending rows.
     pub position: Option<Position>,
+    /// The source's last transaction up to there, once one is known.
+    pub last_transaction: Option<LastTransaction>,
     /// The reader, and the record after `position` if it has been read. The mutex only makes it `Sync`.
     reader: Mutex<Option<(Committed, Option<Step>)>>,
     pub in_transaction: bool,
@@ -126,6 +129,7 @@ impl Replica {
             catalog,
             staging: None,
             position,
+            last_transaction: None,
             reader: Mutex::default(),
             in_transaction: false,
             has_ddl: false,
@@ -291,6 +295,7 @@ impl Replica {
     pub async fn apply_batch(&mut self, last: Lsn) -> Result<bool, Error> {
         let Some(start) = self.position.filter(|at| at.lsn < last) else { return Ok(false) };
         Box::pin(self.check_postponed()).await;
+        let last_transaction = self.last_transaction.clone();
         let error = match self.apply_records(start, last).await {
             Ok(more) => return Ok(more),
             Err(error) => error,
@@ -301,7 +306,8 @@ impl Replica {
             return Err(error);
         };
         self.end("ROLLBACK").await?;
-        (self.position, self.pending_bytes) = (Some(start), 0);
+        (self.position, self.last_transaction) = (Some(start), last_transaction);
+        self.pending_bytes = 0;
         (self.pending, self.cascades, self.orphans) = Default::default();
         self.withdraw(name, lost);
         Ok(true)
@@ -374,6 +380,9 @@ impl Replica {
             self.transaction(lsn, changes).await?;
         }
         self.position = Some(Position { lsn, timestamp, unfinished });
+        if let Some(one) = step.transaction() {
+            self.last_transaction = (!step.is_gap()).then(|| one.into());
+        }
         Ok(())
     }
 

@@ -4,7 +4,7 @@ use plimsoll_mysql::changes::Value;
 
 use crate::convert::convert;
 use crate::layout::names::{literal, quoted};
-use crate::layout::{Counter, Layout, Type};
+use crate::layout::{Column, Counter, Layout, Selection, Type};
 use crate::schema::{DateFunction, Kind, Origin, Removed, Span, Table};
 
 /// A table before and after a statement.
@@ -13,6 +13,7 @@ pub(super) struct Reshape<'a> {
     pub old: &'a Layout,
     pub after: &'a Table,
     pub origins: &'a [Origin],
+    pub selection: &'a Selection,
 }
 
 #[derive(Debug, Default)]
@@ -28,11 +29,7 @@ impl Reshape<'_> {
     /// # Errors
     /// Why the rows cannot be kept.
     pub fn steps(&self, new: &mut Layout, counter: &Counter) -> Result<Steps, String> {
-        if self.origins.len() != new.columns.len()
-            || self.before.columns.len() != self.old.columns.len()
-        {
-            return Err("its columns have changed".to_owned());
-        }
+        self.check_columns(new)?;
         let (mut steps, table) = (Steps::default(), format!("ALTER TABLE {}", new.quoted()));
         let (dropped, created) = self.indexes(new, counter);
         let kept_key = new.primary_key().map(|key| &key.name);
@@ -41,15 +38,9 @@ impl Reshape<'_> {
         }
         steps.sql.extend(dropped);
         let kept: Vec<(usize, usize)> =
-            (0..new.columns.len()).filter_map(|at| Some((self.source(at)?, at))).collect();
-        for (_, dropped) in self
-            .old
-            .columns
-            .iter()
-            .enumerate()
-            .filter(|(at, _)| kept.iter().all(|(old, _)| old != at))
-        {
-            steps.sql.push(format!("{table} DROP COLUMN {}", quoted(&dropped.name)));
+            new.stored().filter_map(|at| Some((self.source(at)?, at))).collect();
+        for dropped in self.old.stored().filter(|at| kept.iter().all(|(old, _)| old != at)) {
+            steps.sql.push(format!("{table} DROP COLUMN {}", self.old.list([dropped])));
         }
         // In two rounds, because one statement can exchange names.
         let renamed =
@@ -65,7 +56,8 @@ impl Reshape<'_> {
             renamed().map(|(_, at)| rename(&format!("plimsoll${at}"), &new.columns[*at].name)),
         );
         let (mut clauses, mut afterwards) = (Vec::new(), Vec::new());
-        for (at, (origin, column)) in self.origins.iter().zip(&new.columns).enumerate() {
+        for at in new.stored() {
+            let (origin, column) = (&self.origins[at], &new.columns[at]);
             let alter = format!("ALTER COLUMN {}", quoted(&column.name));
             match origin {
                 Origin::Column(old) | Origin::Cut { column: old, .. } => {
@@ -90,7 +82,7 @@ impl Reshape<'_> {
                     clauses.push(format!(
                         "ADD COLUMN {} DEFAULT {}",
                         new.definition(column),
-                        self.fill(at, value, column.kind)?
+                        self.fill(at, value, column)?
                     ));
                     afterwards.push(format!("{table} {alter} DROP DEFAULT"));
                 }
@@ -99,6 +91,16 @@ impl Reshape<'_> {
         steps.sql.extend((!clauses.is_empty()).then(|| format!("{table} {}", clauses.join(","))));
         steps.sql.extend(afterwards.into_iter().chain(created));
         Ok(steps)
+    }
+
+    fn check_columns(&self, new: &Layout) -> Result<(), String> {
+        let is_masked_alike = |(at, column): (usize, &Column)| {
+            self.source(at).is_none_or(|old| self.old.columns[old].masked == column.masked)
+        };
+        let fits = self.origins.len() == new.columns.len()
+            && self.before.columns.len() == self.old.columns.len()
+            && new.columns.iter().enumerate().all(is_masked_alike);
+        if fits { Ok(()) } else { Err("its columns have changed".to_owned()) }
     }
 
     /// The old column that has the values of a new one.
@@ -157,8 +159,15 @@ impl Reshape<'_> {
         }
     }
 
-    fn fill(&self, at: usize, value: &Value, to: Type) -> Result<String, String> {
-        let (column, mut bytes) = (&self.after.columns[at], Vec::new());
+    fn fill(&self, at: usize, value: &Value, stored: &Column) -> Result<String, String> {
+        let (column, to, mut bytes) = (&self.after.columns[at], stored.kind, Vec::new());
+        if stored.masked.is_some() {
+            return self
+                .selection
+                .hash(value)
+                .map(|hash| literal(&hash))
+                .map_err(|unfit| unfit.why);
+        }
         // An override stores text in its own character set, and `value` is Unicode.
         let is_recoded =
             to == Type::Bytea && matches!(value, Value::Text(text) if !text.is_empty());
@@ -179,7 +188,7 @@ impl Reshape<'_> {
 fn cut(layout: &Layout, at: usize, origin: &Origin) -> Result<Option<String>, String> {
     let &Origin::Cut { length, trimmed, .. } = origin else { return Ok(None) };
     let name = quoted(&layout.columns[at].name);
-    if layout.columns[at].kind != Type::Text {
+    if layout.columns[at].kind != Type::Text || layout.columns[at].masked.is_some() {
         return Err(format!("its column {name} is shorter, and is not stored as text"));
     }
     let value = if trimmed {

@@ -2,15 +2,40 @@
 
 use std::collections::BTreeSet;
 
+use plimsoll_mysql_backend::feed::Columns;
 use tokio::time::Instant;
 
 use super::copy::load::{Job, Origin};
 use super::copy::snapshot::{Donor, Snapshot};
 use super::copy::{Round, choice, spawn};
 use super::moves;
+use super::replica::Replica;
 use super::service::{Applier, Main};
 use super::status::Progress;
 use crate::Error;
+use crate::schema::{Schema, Table};
+
+/// Refuses a snapshot in which DDL that the applier has not seen may have renamed a masked column.
+fn check_masks(
+    replica: &Replica,
+    fresh: &Schema,
+    first: &mut Option<Columns>,
+) -> Result<(), String> {
+    let (known, selection) = (&replica.catalog.schema, &replica.selection);
+    if selection.masks.is_empty() {
+        return Ok(());
+    }
+    let columns = |schema: &Schema| -> Columns {
+        let names = |table: &Table| table.columns.iter().map(|it| it.name.clone()).collect();
+        let tables = schema.tables.values().filter(|table| selection.wants(&table.name));
+        tables.map(|table| (table.name.clone(), names(table))).collect()
+    };
+    let before = match known.tables.is_empty() {
+        true => first.get_or_insert_with(|| columns(fresh)).clone(),
+        false => columns(known),
+    };
+    selection.masks.check_unlogged(&before, &columns(fresh))
+}
 
 impl Applier {
     /// Takes the next step of a round, if it can. `main` has no open transaction.
@@ -51,6 +76,10 @@ impl Applier {
     async fn start_loading(&mut self, main: &mut Main, snapshot: Snapshot) -> Result<(), Error> {
         let (copier, replica) = (&mut self.copier, &main.replica);
         copier.forget_setbacks(&main.summary);
+        if let Err(why) = check_masks(replica, &snapshot.schema, &mut copier.first_columns) {
+            copier.end_round(Some(Error::Refused(why)), false);
+            return Ok(());
+        }
         let choice =
             choice::choose(replica, &snapshot, &mut copier.setbacks, &copier.need_parents).await?;
         // Here, since the applier would have to wait for a schema that the other session creates.

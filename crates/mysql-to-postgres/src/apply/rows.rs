@@ -199,7 +199,7 @@ impl Replica {
         let mut cells = |values: &[&Value], columns: &[usize], is_stored: bool| {
             self.scratch.clear();
             let replacements = if is_stored { &mut self.replacements } else { &mut uncounted };
-            let converted = Converter { table, layout }.row(
+            let converted = Converter { table, layout, selection: &self.selection }.row(
                 values,
                 columns,
                 &mut self.scratch,

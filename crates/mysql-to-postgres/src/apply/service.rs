@@ -127,6 +127,11 @@ impl Applier {
 
     async fn open(&mut self) -> Result<Main, Error> {
         let Inputs { config, member, log, identity, source, ask, .. } = &self.inputs;
+        if config.takeover.is_some() {
+            // It ends only with the agent.
+            let _ = self.inputs.visible.clone().wait_for(Option::is_some).await;
+            Box::pin(store::takeover::run(config, log)).await?;
+        }
         let session = Box::pin(store::open(config, member, log.cluster())).await?;
         self.status.send_modify(|status| status.version = Some(session.version.clone()));
         let (checkpoint, mut catalog) =
@@ -136,11 +141,13 @@ impl Applier {
         let mut selection = Selection::new(config);
         selection.collation.clone_from(&catalog.collation);
         store::deselected::refuse(&session, &catalog, &selection).await?;
+        catalog.configure(config, &selection.masks);
         let source = Source { identity: identity.clone(), locate: Arc::clone(source) };
         let (selection, ask) = (Arc::new(selection), Arc::clone(ask));
         let around = Surroundings { selection, log: log.clone(), source, ask };
         let different = (findings::different(&session).await?, Instant::now());
-        let replica = Replica::new(session, around, catalog, checkpoint.position).await?;
+        let mut replica = Replica::new(session, around, catalog, checkpoint.position).await?;
+        replica.last_transaction = store::takeover::last_transaction(&replica.session).await?;
         published::identify_rows(&replica.session).await?;
         if self.copier.is_idle() {
             store::drop_staging(&replica.session, true).await?;
@@ -232,6 +239,7 @@ impl Applier {
                 .write(
                     &replica.session,
                     (at, summary.is_complete),
+                    replica.last_transaction.as_ref(),
                     (self.inputs.given_up)().as_deref(),
                 )
                 .await?;

@@ -60,7 +60,7 @@ pub(super) struct Statements {
 
 impl Statements {
     pub fn new(table: &Table, layout: &Layout, is_partial: bool) -> Statements {
-        let (name, all) = (layout.quoted(), (0..layout.columns.len()).collect::<Vec<_>>());
+        let (name, all) = (layout.quoted(), layout.stored().collect::<Vec<_>>());
         let is_stored = |at: &usize| table.columns[*at].generated != Some(Generated::Virtual);
         let identity = match layout.key.is_empty() {
             true => all.iter().copied().filter(is_stored).collect(),

@@ -85,6 +85,9 @@ impl Applier {
             replica.position.is_none(),
         );
         replica.set_default_zone(copy.catalog.schema.context.default_zone.clone());
+        if replica.position.is_none() {
+            replica.last_transaction = copy.last_transaction.take();
+        }
         replica.position = copy.position;
         for (name, (took, error)) in &mut staged.attempts {
             let Some(error) = error.take() else { continue };

@@ -6,7 +6,7 @@ use plimsoll_mysql::changes::Value;
 use super::replace::{Replacements, replacement};
 use super::{Unfit, convert};
 use crate::advice;
-use crate::layout::Layout;
+use crate::layout::{Layout, Selection};
 use crate::schema::Table;
 
 /// PostgreSQL's limit for a value, and for a message.
@@ -42,6 +42,19 @@ impl<'a> Iterator for Cells<'a> {
 pub struct Converter<'a> {
     pub table: &'a Table,
     pub layout: &'a Layout,
+    pub selection: &'a Selection,
+}
+
+impl Selection {
+    /// What a hashed column has for a value that is not NULL.
+    pub(crate) fn hash(&self, value: &Value) -> Result<String, Unfit> {
+        match self.masks.key().and_then(|key| key.hash(value)) {
+            Some(Value::Text(hash)) => Ok(hash.to_string()),
+            _ => {
+                Err(Unfit { why: "the hash of a value that is not known".to_owned(), better: None })
+            }
+        }
+    }
 }
 
 impl Converter<'_> {
@@ -50,6 +63,11 @@ impl Converter<'_> {
         let start = out.len();
         push_cell(out, None);
         if matches!(value, Value::Null) {
+            return Ok(());
+        }
+        if self.layout.columns[at].masked.is_some() {
+            out.truncate(start);
+            push_cell(out, Some(self.selection.hash(value)?.as_bytes()));
             return Ok(());
         }
         convert(value, &self.table.columns[at].kind, self.layout.columns[at].kind, out)?;
@@ -99,11 +117,14 @@ impl Converter<'_> {
 
     /// A row for messages, such as `id=7`.
     pub fn key(&self, values: &[&Value]) -> String {
-        let Converter { table, layout } = self;
-        let first: Vec<usize> = (0..values.len().min(3)).collect();
+        let Converter { table, layout, .. } = self;
+        let first: Vec<usize> = layout.stored().take(3).collect();
         let shown = if layout.key.is_empty() { &first } else { &layout.key };
         let part = |at: &usize| {
-            let value = serde_json::to_string(values[*at]).unwrap_or_default();
+            let value = match layout.columns[*at].masked {
+                Some(_) => self.selection.hash(values[*at]).unwrap_or_default(),
+                None => serde_json::to_string(values[*at]).unwrap_or_default(),
+            };
             format!(
                 "{}={}",
                 table.columns[*at].name,
@@ -115,7 +136,7 @@ impl Converter<'_> {
 
     /// Says where a value is that does not fit, and what to do.
     fn explain(&self, values: &[&Value], at: usize, unfit: &Unfit, is_replaceable: bool) -> String {
-        let Converter { table, layout } = self;
+        let Converter { table, layout, .. } = self;
         let (column, kind, key) =
             (&table.columns[at].name, layout.columns[at].kind, self.key(values));
         let replace =

@@ -41,6 +41,10 @@ const UNINSTALL: &str = "DROP PROCEDURE IF EXISTS plimsoll.wait_if_listed, plims
                          DROP TABLE plimsoll.differences, plimsoll.checkpoint, plimsoll.source, plimsoll.tables; \
                          DO $$ BEGIN IF NOT EXISTS (TABLE plimsoll.replacements) THEN DROP TABLE plimsoll.replacements; END IF; END $$";
 
+/// Why a copy with masked columns does not become an application's database.
+pub const MASKED: &str = "the copy lacks the values of its excluded or hashed columns. Run mirror with \
+    --change-filters and without --exclude-columns and --hash-columns, which copies their tables again";
+
 /// How to detach.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -113,6 +117,9 @@ pub async fn detach(member: &Member, request: &Request, ask: Ask) -> Result<Repo
         return Ok(report);
     }
     member.check_owner(&session).await?;
+    if !Selection::new(&member.config).masks.is_empty() {
+        return Err(refused(MASKED));
+    }
     if let Some((schema, table)) =
         findings::different(&session).await?.first().filter(|_| !request.force)
     {

@@ -125,7 +125,7 @@ impl Reading<'_> {
         let reader = reader.with_bytes(|column| self.selection.stores_bytes(&table.name, column));
         let binding = Binding::by_name(table, reader.table()).map_err(|why| unreadable(&why))?;
         let (converter, suspects, mut cell) =
-            (Converter { table, layout }, suspects(one), Vec::new());
+            (Converter { table, layout, selection: self.selection }, suspects(one), Vec::new());
         for selected in rows.values() {
             let row = reader
                 .row(selected)

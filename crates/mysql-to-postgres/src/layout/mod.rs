@@ -10,6 +10,7 @@ mod types;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use plimsoll_mysql_backend::feed::Mask;
 pub use selection::Selection;
 use serde::{Deserialize, Serialize};
 pub use types::Type;
@@ -32,7 +33,7 @@ const SCALAR_MAX: u64 = 68;
 pub struct Layout {
     pub schema: String,
     pub name: String,
-    /// One for each column of the source, in the source's order.
+    /// One for each column of the source, in the source's order. PostgreSQL has those that are [`Layout::stored`].
     pub columns: Vec<Column>,
     /// The columns that identify a row. Empty if there are none.
     pub key: Vec<usize>,
@@ -65,6 +66,24 @@ pub struct Column {
     pub name: String,
     pub kind: Type,
     pub not_null: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub masked: Option<Masked>,
+}
+
+/// Why PostgreSQL lacks a column's values.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Masked {
+    /// It lacks the column.
+    Excluded,
+    /// It has their hashes, under the key with this id.
+    Hashed(String),
+}
+
+impl Column {
+    pub fn is_stored(&self) -> bool {
+        self.masked != Some(Masked::Excluded)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,11 +105,12 @@ pub enum Method {
 }
 
 /// The most bytes that a value takes in an index.
-fn width(kind: &Kind) -> u64 {
+fn width(kind: &Kind, own: &Column) -> u64 {
     let bytes = |labels: &[String]| {
         labels.iter().map(|label| label.len() as u64 * 4 + 1).collect::<Vec<_>>()
     };
     COLUMN_OVERHEAD.saturating_add(match kind {
+        _ if own.masked.is_some() => SCALAR_MAX,
         Kind::Text { length, charset, .. } => {
             length.saturating_mul(if charset == "ascii" { 1 } else { 4 })
         }
@@ -125,11 +145,33 @@ fn key_of(table: &Table) -> Option<(&schema::Index, Vec<usize>)> {
     })
 }
 
+/// Refuses masks under which the copy would show a masked value, or could not follow the source.
+fn check_masks(table: &Table, key: &[usize], selection: &Selection) -> Result<(), String> {
+    let (masks, name) = (&selection.masks, &table.name);
+    if masks.is_empty() {
+        return Ok(());
+    }
+    masks.check_generated(table)?;
+    table.foreign_keys.iter().try_for_each(|key| masks.check_cascade((name, key), true))?;
+    let is_excluded =
+        |it: &&schema::Column| masks.of_column(name, &it.name) == Some(Mask::Excluded);
+    let has_others = table.columns.iter().any(|it| it.generated.is_none() && !is_excluded(&it));
+    let keyed = key.iter().map(|at| &table.columns[*at]);
+    let needed = keyed.chain(table.columns.iter().filter(|_| !has_others)).find(is_excluded);
+    needed.map_or(Ok(()), |column| {
+        Err(format!(
+            "the rows of {name} are found by their column {}. Move it from --exclude-columns to --hash-columns, or \
+             add the table to --exclude-tables, and pass --change-filters",
+            column.name
+        ))
+    })
+}
+
 /// The columns among these, from the first on, that fit into a B-tree.
-fn fitting(table: &Table, columns: &[usize]) -> Vec<usize> {
+fn fitting(table: &Table, own: &[Column], columns: &[usize]) -> Vec<usize> {
     let mut total = 0u64;
     let fits = |at: &usize| {
-        total = total.saturating_add(width(&table.columns[*at].kind));
+        total = total.saturating_add(width(&table.columns[*at].kind, &own[*at]));
         total <= ENTRY_MAX
     };
     columns.iter().copied().take_while(fits).collect()
@@ -157,7 +199,7 @@ fn indexes_for(
     };
     let btree =
         |columns: Vec<usize>| (!columns.is_empty()).then(|| index(name, Method::Btree, columns));
-    let leading = fitting(table, columns);
+    let leading = fitting(table, own, columns);
     if !is_key {
         return btree(leading).or_else(|| columns.first().copied().map(wide)).into_iter().collect();
     }
@@ -165,8 +207,8 @@ fn indexes_for(
         return vec![index("pkey", Method::PrimaryKey, leading)];
     }
     let mut rest = columns.to_vec();
-    rest.sort_by_key(|at| width(&table.columns[*at].kind));
-    rest.pop().map(wide).into_iter().chain(btree(fitting(table, &rest))).collect()
+    rest.sort_by_key(|at| width(&table.columns[*at].kind, &own[*at]));
+    rest.pop().map(wide).into_iter().chain(btree(fitting(table, own, &rest))).collect()
 }
 
 impl Layout {
@@ -183,14 +225,21 @@ impl Layout {
     /// The indexes get their final names from [`Layout::number_index`].
     ///
     /// # Errors
-    /// A type override does not suit its column.
+    /// A type override does not suit its column, or a mask does not suit the table.
     pub fn of(table: &Table, selection: &Selection) -> Result<Layout, String> {
         let (database, name) = (&table.name.database, &table.name.name);
         let key = key_of(table);
+        check_masks(table, key.as_ref().map_or(&[][..], |(_, key)| key.as_slice()), selection)?;
         let mut columns = Vec::new();
         for (at, column) in table.columns.iter().enumerate() {
             let usual = Type::of(&column.kind);
+            let masked =
+                selection.masks.of_column(&table.name, &column.name).map(|mask| match mask {
+                    Mask::Excluded => Masked::Excluded,
+                    Mask::Hashed(key) => Masked::Hashed(key.id().to_owned()),
+                });
             let kind = match selection.wanted_type(&table.name, column) {
+                _ if masked.is_some() => Type::Text,
                 None => usual,
                 Some((wanted, section)) => Type::overridden(&column.kind, wanted).ok_or_else(|| {
                     let wanted = format!("{wanted:?}").to_lowercase();
@@ -204,13 +253,15 @@ impl Layout {
             };
             let in_key = key.as_ref().is_some_and(|(_, key)| key.contains(&at));
             let not_null = in_key || !column.nullable && column.generated.is_none();
-            columns.push(Column { name: names::column(&column.name), kind, not_null });
+            columns.push(Column { name: names::column(&column.name), kind, not_null, masked });
         }
         let of_key =
             key.iter().flat_map(|(one, key)| indexes_for(table, &columns, &one.name, key, true));
         let others = table.indexes.iter().filter(|one| one.kind != IndexKind::Other);
         let others = others.filter_map(|one| {
-            Some(indexes_for(table, &columns, &one.name, &positions(table, one)?, false))
+            let mut own = positions(table, one)?;
+            own.retain(|at| columns[*at].is_stored());
+            Some(indexes_for(table, &columns, &one.name, &own, false))
         });
         let mut indexes: Vec<Index> = Vec::new();
         for new in of_key.chain(others.flatten()) {
@@ -255,6 +306,11 @@ impl Layout {
         (&self.columns, &self.key) == (&other.columns, &other.key)
     }
 
+    /// The columns that PostgreSQL has.
+    pub fn stored(&self) -> impl Iterator<Item = usize> {
+        (0..self.columns.len()).filter(|at| self.columns[*at].is_stored())
+    }
+
     /// `"schema"."name"`.
     pub fn quoted(&self) -> String {
         format!("{}.{}", quoted(&self.schema), quoted(&self.name))
@@ -268,7 +324,7 @@ impl Layout {
     /// `CREATE TABLE`, without the indexes.
     pub fn create(&self) -> String {
         let columns: Vec<String> =
-            self.columns.iter().map(|column| self.definition(column)).collect();
+            self.stored().map(|at| self.definition(&self.columns[at])).collect();
         let create = format!("CREATE TABLE {} ({})", self.quoted(), columns.join(","));
         match self.primary_key() {
             Some(_) => create,

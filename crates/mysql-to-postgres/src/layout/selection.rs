@@ -1,16 +1,12 @@
-//! Which tables are replicated, and which columns have another type.
+//! Which tables are replicated, and which columns are masked or have another type.
 
 use std::collections::BTreeMap;
 
 pub use plimsoll_mysql_backend::feed::matches;
+use plimsoll_mysql_backend::feed::{Masks, original_names};
 use plimsoll_node::config::{PostgresConfig, TypeOverride, UnfitValues};
 
 use crate::schema::{Column, Kind, Table, TableName};
-
-/// The endings of the tables that gh-ost and pt-online-schema-change put beside the one that they alter.
-const SHADOW_ENDINGS: [&str; 5] = ["_gho", "_ghc", "_del", "_new", "_old"];
-/// Digits of the time that gh-ost can put into the old table's name.
-const TIME_DIGITS: usize = 14;
 
 #[derive(Debug, Clone, Default)]
 pub struct Selection {
@@ -18,6 +14,8 @@ pub struct Selection {
     exclude: Vec<String>,
     types: BTreeMap<String, TypeOverride>,
     source_types: BTreeMap<String, TypeOverride>,
+    /// The columns that are left out or hashed.
+    pub masks: Masks,
     /// Values that do not fit are replaced where that is possible.
     pub replaces: bool,
     /// That of new text columns. `None` is "C".
@@ -28,16 +26,7 @@ pub struct Selection {
 
 /// `database.table`, and for a shadow table also the names that its original can have.
 fn names(database: &str, table: &str) -> Vec<String> {
-    let inner =
-        SHADOW_ENDINGS.iter().find_map(|ending| table.strip_prefix('_')?.strip_suffix(ending));
-    let is_time =
-        |text: &str| text.len() == TIME_DIGITS && text.bytes().all(|byte| byte.is_ascii_digit());
-    let inner = inner.map(|inner| {
-        inner.rsplit_once('_').filter(|(_, end)| is_time(end)).map_or(inner, |(name, _)| name)
-    });
-    // If a name is taken, pt-online-schema-change adds underscores.
-    let originals = std::iter::successors(inner, |inner| inner.strip_prefix('_'));
-    std::iter::once(table).chain(originals).map(|table| format!("{database}.{table}")).collect()
+    original_names(table).map(|table| format!("{database}.{table}")).collect()
 }
 
 /// As the keys of `source_types` have it, and its length.
@@ -85,6 +74,7 @@ impl Selection {
             exclude,
             types,
             source_types,
+            masks: Masks::configured(&config.masked).expect("`mirror` has checked its options"),
             replaces,
             collation: None,
             prefix: config.schema_prefix.clone(),
@@ -132,14 +122,14 @@ impl Selection {
             .or_else(by_type)
     }
 
-    /// By the column's name. The longest pattern that matches decides.
+    /// By the column's name. The longest pattern that matches decides. A masked column has no other type.
     pub(crate) fn type_of(
         &self,
         database: &str,
         table: &str,
         column: &str,
     ) -> Option<TypeOverride> {
-        if self.types.is_empty() {
+        if self.types.is_empty() || self.masks.of((database, table), column).is_some() {
             return None;
         }
         let columns: Vec<String> =

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use plimsoll_mysql_backend::feed::Masks;
+use plimsoll_node::config::{PostgresConfig, TypeOverride, UnfitValues};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -26,9 +28,24 @@ pub struct Catalog {
     pub collation: Option<String>,
     /// `schema_prefix`.
     pub prefix: String,
+    /// Those with which the applier last ran. Releases before this field have stored none.
+    pub settings: Option<Settings>,
+    /// The defaults of these columns are not stored.
+    masks: Masks,
     /// The tables whose rows in `plimsoll.tables` are outdated.
     changed: BTreeSet<TableName>,
     is_changed: bool,
+}
+
+/// The settings that decide what the tables hold, for a mirror that has lost its state directory.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Settings {
+    pub types: BTreeMap<String, TypeOverride>,
+    pub source_types: BTreeMap<String, TypeOverride>,
+    pub replaces: bool,
+    /// From [`Masks::text`].
+    pub masks: String,
 }
 
 /// The row of `plimsoll.source`.
@@ -41,6 +58,7 @@ struct State {
     imprecise: bool,
     counter: u64,
     collation: Option<String>,
+    settings: Option<Settings>,
 }
 
 fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Error> {
@@ -55,11 +73,18 @@ fn json(value: &impl Serialize) -> String {
 impl Catalog {
     pub async fn read(client: &Session) -> Result<Catalog, Error> {
         let state = client.query_one(&client.own("SELECT state FROM plimsoll.source"), &[]).await?;
-        let State { context, dropped, incomplete, imprecise, counter, collation } =
+        let State { context, dropped, incomplete, imprecise, counter, collation, settings } =
             parse(state.try_get(0)?)?;
         let schema = Schema { context, tables: BTreeMap::new() };
-        let mut catalog =
-            Catalog { schema, dropped, incomplete, imprecise, collation, ..Catalog::default() };
+        let mut catalog = Catalog {
+            schema,
+            dropped,
+            incomplete,
+            imprecise,
+            collation,
+            settings,
+            ..Catalog::default()
+        };
         catalog.prefix.clone_from(&client.prefix);
         catalog.counter.raise(counter);
         for row in
@@ -72,6 +97,26 @@ impl Catalog {
             catalog.schema.tables.insert(table.name.clone(), table);
         }
         Ok(catalog)
+    }
+
+    /// Takes the applier's settings.
+    pub(crate) fn configure(&mut self, config: &PostgresConfig, masks: &Masks) {
+        let settings = Settings {
+            types: config.types.clone(),
+            source_types: config.source_types.clone(),
+            replaces: config.unfit_values == UnfitValues::Replace,
+            masks: masks.text(),
+        };
+        self.is_changed |= self.settings.replace(settings.clone()) != Some(settings);
+        self.masks = masks.clone();
+    }
+
+    fn stored_definition(&self, table: &Table) -> String {
+        let mut stored = table.clone();
+        for column in &mut stored.columns {
+            column.default.take_if(|_| self.masks.of_column(&table.name, &column.name).is_some());
+        }
+        json(&stored)
     }
 
     /// Notes that a table, or with `None` only the rest, must be written.
@@ -93,6 +138,7 @@ impl Catalog {
             imprecise: self.imprecise,
             counter: self.counter.get(),
             collation: self.collation.clone(),
+            settings: self.settings.clone(),
         };
         client
             .execute(&client.own("UPDATE plimsoll.source SET state=$1"), &[&json(&state)])
@@ -112,7 +158,15 @@ impl Catalog {
             client
                 .execute(
                     &client.own(insert),
-                    &[&name.database, &name.name, &schema, &own, &stale, &json(table), &layout],
+                    &[
+                        &name.database,
+                        &name.name,
+                        &schema,
+                        &own,
+                        &stale,
+                        &self.stored_definition(table),
+                        &layout,
+                    ],
                 )
                 .await?;
         }

@@ -1,5 +1,6 @@
 //! The checkpoint row: how far the log is applied, and whether tokens may be honored.
 
+use plimsoll_node::config::LastTransaction;
 use plimsoll_node::token::GivenUp;
 use tokio_postgres::Statement;
 use wal::{Lsn, Timestamp};
@@ -45,14 +46,17 @@ impl Checkpoint {
         Ok(Checkpoint { position, complete: row.try_get(3)?, ctid: row.try_get(4)?, update: None })
     }
 
-    /// Changes the row in the open transaction. After a rollback this value is of no more use.
+    /// Changes the row in the open transaction. After a rollback this value is of no more use. `last` is the
+    /// source's last transaction up to `position`.
     pub async fn write(
         &mut self,
         client: &Session,
         (position, complete): (Option<Position>, bool),
+        last: Option<&LastTransaction>,
         given_up: Option<&[GivenUp]>,
     ) -> Result<(), Error> {
-        let sql = "UPDATE plimsoll.checkpoint SET lsn=$1, \"timestamp\"=$2, unfinished_lsn=$3, complete=$4, lost=coalesce($5,lost) \
+        let sql = "UPDATE plimsoll.checkpoint SET lsn=$1, \"timestamp\"=$2, unfinished_lsn=$3, complete=$4, lost=coalesce($5,lost), \
+                   source=$8::text::jsonb \
                    WHERE ctid=$6::text::tid AND lsn IS NOT DISTINCT FROM $7 RETURNING ctid::text";
         let update = match &self.update {
             Some(update) => update,
@@ -70,8 +74,12 @@ impl Checkpoint {
         let timestamp = position.map(|at| at.timestamp.bits().to_be_bytes().to_vec());
         let unfinished = position.and_then(|at| at.unfinished).map(to_sql);
         let (new, old) = (lsn(position), lsn(self.position));
+        let source = last.map(|last| serde_json::json!({ "lsn": new, "last": last }).to_string());
         let row = client
-            .query_opt(update, &[&new, &timestamp, &unfinished, &complete, &lost, &self.ctid, &old])
+            .query_opt(
+                update,
+                &[&new, &timestamp, &unfinished, &complete, &lost, &self.ctid, &old, &source],
+            )
             .await?;
         // VACUUM FULL moves the row too.
         let moved = || Error::Server {

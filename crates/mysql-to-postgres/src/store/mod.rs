@@ -6,8 +6,9 @@ pub mod deselected;
 pub mod detached;
 pub mod findings;
 pub(crate) mod latest;
+pub mod takeover;
 
-pub use catalog::Catalog;
+pub use catalog::{Catalog, Settings};
 pub use checkpoint::{Checkpoint, Position};
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::PostgresConfig;
@@ -145,7 +146,13 @@ async fn install(session: &Session, new_owner: Option<&Owner>) -> Result<(), Err
         }
         catalog.write(session).await?;
     }
-    // Not a new format, so that an older release still opens the database.
+    let lacks_source = "SELECT NOT to_jsonb(c) ? 'source' FROM plimsoll.checkpoint c";
+    if session.query_one(&session.own(lacks_source), &[]).await?.try_get(0)? {
+        let add =
+            "SET LOCAL lock_timeout='2s'; ALTER TABLE plimsoll.checkpoint ADD COLUMN source jsonb";
+        session.batch_execute(&session.own(add)).await?;
+    }
+    // Neither is a new format, so that an older release still opens the database.
     let is_old = "SELECT prosrc NOT LIKE '%latest_timestamp%' AND pg_has_role(proowner, 'USAGE') FROM pg_proc \
                   WHERE oid=to_regproc('plimsoll.wait_for_tables')";
     let found = session.query_opt(&session.own(is_old), &[]).await?;

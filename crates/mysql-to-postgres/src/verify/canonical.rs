@@ -133,6 +133,11 @@ impl Form {
         Form { class, stored, signed_zero: !mariadb, replaces: false }
     }
 
+    /// For a column whose values have become their hashes on both sides.
+    pub fn hashed(self) -> Form {
+        Form { class: Class::Text("ascii".to_owned()), ..self }
+    }
+
     pub fn replacing(self, replaces: bool) -> Form {
         Form { replaces, ..self }
     }

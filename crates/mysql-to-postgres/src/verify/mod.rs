@@ -161,7 +161,12 @@ impl Run<'_> {
             let known = self.tables.entry(name.clone()).or_default();
             (known.differences, known.is_settled) = (differences, plan.is_none());
             known.tries += 1;
-            if let Some(plan) = plan {
+            if let Some(mut plan) = plan {
+                if plan.pairs.iter().any(|pair| pair.hashed.is_some()) {
+                    let reader = export.reader(&export.tables[at]);
+                    let reader = reader.map_err(|error| Error::Refused(error.to_string()))?;
+                    plan.hashing = Some((reader, self.selection.clone()));
+                }
                 known.oid = Some(plan.oid);
                 plans.push((name, plan));
                 chosen.push(at);

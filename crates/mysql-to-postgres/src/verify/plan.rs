@@ -1,5 +1,7 @@
 //! Compares a table's columns in PostgreSQL's own catalog with those that the source's definition calls for.
 
+use plimsoll_mysql::changes::Value;
+use plimsoll_mysql::changes::selected::Selected;
 use plimsoll_mysql_backend::feed::snapshot::export::ExportedTable;
 use tokio_postgres::Client;
 
@@ -7,7 +9,7 @@ use super::canonical::{Form, selected_values};
 use super::message::Difference;
 use super::tally::{Column, Focus, Tally};
 use crate::Error;
-use crate::layout::Layout;
+use crate::layout::{Layout, Selection};
 use crate::schema::Table;
 
 const COLUMNS: &str = "SELECT c.oid, c.relfilenode, a.attnum, a.attname::text, \
@@ -22,6 +24,8 @@ pub(super) struct Pair {
     pub offset: usize,
     /// Its number in PostgreSQL.
     pub number: i16,
+    /// Its index in a row of the source, if it is hashed.
+    pub hashed: Option<usize>,
     /// Its index in the layout.
     at: usize,
     name: String,
@@ -34,6 +38,8 @@ pub(super) struct Plan {
     /// Changes when the table is rewritten or truncated.
     pub file: u32,
     pub pairs: Vec<Pair>,
+    /// Reads the source's values as the copy does, and has the key, if a column is hashed.
+    pub hashing: Option<(Selected, Selection)>,
 }
 
 /// Whether PostgreSQL's snapshot has the table.
@@ -56,7 +62,7 @@ impl Plan {
             found.push((row.try_get(2)?, row.try_get(3)?, row.try_get(4)?));
         }
         let (mut pairs, mut differences, mut next) = (Vec::new(), Vec::new(), 0);
-        for declared in &exported.columns {
+        for (index, declared) in exported.columns.iter().enumerate() {
             let offset = next;
             next += selected_values(declared);
             let unknown = || {
@@ -66,12 +72,18 @@ impl Plan {
                 ))
             };
             let at = table.position(&declared.name).ok_or_else(unknown)?;
+            if !layout.columns[at].is_stored() {
+                continue;
+            }
             let (name, stored) = (&layout.columns[at].name, layout.columns[at].kind);
             let found = match found.extract_if(.., |one| one.1 == *name).next() {
                 Some((number, _, kind)) if kind == stored.to_string() => {
+                    let hashed = layout.columns[at].masked.is_some().then_some(index);
                     let form = Form::new(declared, stored, mariadb)
                         .replacing(replaces && !layout.key.contains(&at));
-                    let pair = Pair { form, offset, number, at, name: declared.name.clone() };
+                    let form = if hashed.is_some() { form.hashed() } else { form };
+                    let pair =
+                        Pair { form, offset, number, hashed, at, name: declared.name.clone() };
                     // The source shows another value each time.
                     pairs.extend((!table.columns[at].volatile).then_some(pair));
                     continue;
@@ -86,8 +98,26 @@ impl Plan {
             expected: format!("no column {name}"),
             found: format!("column {name} {kind}"),
         }));
-        let plan = Plan { layout, oid: first.try_get(0)?, file: first.try_get(1)?, pairs };
+        let plan =
+            Plan { layout, oid: first.try_get(0)?, file: first.try_get(1)?, pairs, hashing: None };
         Ok((Some(plan).filter(|plan| !plan.pairs.is_empty()), differences))
+    }
+
+    /// Puts their hashes in place of the values of hashed columns.
+    pub fn hash(&self, values: &mut [Option<Vec<u8>>]) -> Result<(), Error> {
+        let Some((reader, selection)) = &self.hashing else { return Ok(()) };
+        let unreadable = |what: &str| Error::Refused(format!("cannot read {what}"));
+        let row = reader.row(values.iter().cloned()).map_err(unreadable)?;
+        for (pair, (_, value)) in
+            self.pairs.iter().filter_map(|it| Some((it, row.values.get(it.hashed?)?)))
+        {
+            if let Some(cell) = values.get_mut(pair.offset).filter(|_| *value != Value::Null) {
+                *cell = Some(
+                    selection.hash(value).map_err(|unfit| unreadable(&unfit.why))?.into_bytes(),
+                );
+            }
+        }
+        Ok(())
     }
 
     pub fn select(&self) -> String {

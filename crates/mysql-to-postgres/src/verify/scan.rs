@@ -111,7 +111,8 @@ impl Scan<'_> {
 
     async fn batch(&mut self, rows: &Rows) -> Result<(), Error> {
         let plan = self.plan;
-        for (number, values) in (1..).zip(rows.values()) {
+        for (number, mut values) in (1..).zip(rows.values()) {
+            plan.hash(&mut values)?;
             let row: Vec<_> = plan
                 .pairs
                 .iter()

@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use plimsoll_agent::{FeedRefused, OwnFeeds};
+use plimsoll_node::config::Secret;
 use serde_json::json;
 
 use super::WITHIN;
 use super::head::Head;
 use crate::cluster::{ConsumerName, causes};
 use crate::explain::Coded;
+use crate::feed::HashKey;
 use crate::http::Client;
 
 const READ_BYTES: usize = 128 << 10;
@@ -90,13 +92,21 @@ impl Agent {
     }
 
     /// A remote feed fails if it sends nothing for the time of `silence`.
-    pub fn open(&self, path: &str, silence: Duration) -> Result<Chunks, End> {
+    pub fn open(
+        &self,
+        path: &str,
+        hash_key: Option<&Secret>,
+        silence: Duration,
+    ) -> Result<Chunks, End> {
+        let key = hash_key.map(HashKey::header);
         let (client, address) = match self {
-            Agent::Own(feeds) => return Ok(Box::new(feeds.open(path)?.map(Ok))),
+            Agent::Own(feeds) => {
+                return Ok(Box::new(feeds.open(path, key.as_deref().map(str::as_bytes))?.map(Ok)));
+            }
             Agent::Remote(client, address) => (client, address),
         };
         let (status, body) = client
-            .stream(address, path, None, WITHIN)
+            .stream(address, path, key.map(|key| (HashKey::HEADER, key)), WITHIN)
             .map_err(|error| End::Lost(causes(&error)))?;
         if status != 200 {
             let mut text = Vec::new();

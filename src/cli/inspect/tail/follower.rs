@@ -142,8 +142,11 @@ impl<S: Sink> Tail<S> {
         }
         // A snapshot, and a large transaction in SQL, have no progress lines.
         let may_pause = self.is_sql || self.args.snapshot || self.args.snapshot_tables.is_some();
-        let opened =
-            agent.open(&self.path(), if may_pause { Duration::MAX } else { self.read_timeout });
+        let opened = agent.open(
+            &self.path(),
+            self.args.content.filters.masked.key.as_ref(),
+            if may_pause { Duration::MAX } else { self.read_timeout },
+        );
         self.is_new = false;
         let chunks = match opened {
             Ok(chunks) if self.sink.confirms_later() => with_ticks(chunks)?,

@@ -53,7 +53,7 @@ impl FullDisk {
         let from =
             args.from.as_mut().filter(|from| !matches!(from.as_str(), "earliest" | "latest"));
         let path = consumer.as_ref().map(|name| state.join(format!("undelivered-{name}.zst")));
-        let excluded = args.content.exclude_columns.clone();
+        let excluded = Some(args.content.masks.clone()).filter(|it| !it.is_empty());
         let undelivered = path.map(|path| Undelivered::open(path, from, excluded)).transpose()?;
         let printer = Printer::new(script, args, undelivered.clone())?;
         let undelivered = undelivered.zip(consumer).filter(|_| !args.no_ack);

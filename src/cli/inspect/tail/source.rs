@@ -103,10 +103,7 @@ pub(super) fn run(
     destination: Option<Destination>,
 ) -> anyhow::Result<ExitCode> {
     let url = ExternalUrl::parse(url).map_err(|why| Usage(format!("--source: {why}")))?;
-    let is_narrowed = url
-        .bound(args.content.tables.iter_mut().chain(&mut args.snapshot_tables))
-        .map_err(Usage)?;
-    args.content.tables = args.content.tables.or(url.tables());
+    let is_narrowed = args.content.filters.bound(&url, args.snapshot_tables.as_mut())?;
     let starts_now = choose_start(&mut args, script.is_some())?;
     let source = block_on(Source::inspect(&url, args.embedded.password_file.as_deref()))?;
     source.warn(Verdict::Warning);

@@ -30,7 +30,7 @@ struct Saved {
     end: String,
     /// The offset of the first line to repeat. `None` if the next run takes a new snapshot instead.
     repeat_from: Option<usize>,
-    /// The `--exclude-columns` that the lines were made with.
+    /// The column filters that the lines were made with.
     excluded: Option<String>,
     /// Those that are delivered are kept too, so that a token in `--from` is found.
     #[serde(skip)]
@@ -166,7 +166,7 @@ impl Undelivered {
         {
             let text = format!(
                 "{0} has lines that the last run's reader may have lost, and they were made with other \
-                 --exclude-columns. Repeat the last command into a file to get them, or delete {0} if the \
+                 --exclude-columns or --hash-columns. Repeat the last command into a file to get them, or delete {0} if the \
                  reader has handled them",
                 path.display()
             );

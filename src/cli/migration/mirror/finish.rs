@@ -68,7 +68,7 @@ impl Target {
     }
 }
 
-fn refused(why: &str) -> Coded {
+pub(super) fn refused(why: &str) -> Coded {
     Coded::new(Code::POSTGRES_NOT_DETACHED, clean(&format!("the move is not finished: {why}")))
 }
 

@@ -161,7 +161,7 @@ impl Options {
 }
 
 /// Also returns the databases of Django projects.
-async fn columns(
+pub(super) async fn columns(
     session: &mut Session,
     config: &PostgresConfig,
 ) -> anyhow::Result<(Columns, BTreeSet<String>)> {

@@ -26,7 +26,7 @@ pub use super::cursor::Cursor;
 use super::described::Known;
 use super::shape::TableShape;
 use super::sql::SqlEncoder;
-use super::{Warning, line};
+use super::{Masks, Warning, line};
 use crate::schema::{self, Context, read_definition};
 use crate::snapshot::{Batch, Catalog, Error, Storage, Table, quoted};
 use crate::table_sql::key::Key;
@@ -115,6 +115,7 @@ impl Lines {
             tables.retain(|table| databases.iter().any(|database| database.name == table.database));
         }
         let mariadb = session.flavor() == Flavor::Mariadb;
+        check_masks(&options.shape.masks, &tables, mariadb).map_err(Error::Refused)?;
         let forms = Forms {
             mariadb,
             convert_charsets: options.shape.convert_charsets,
@@ -134,6 +135,7 @@ impl Lines {
             let has_integer_key = is_ordered
                 && is_comparable
                 && shape.table.key.len() == table.key.len()
+                && shape.shows_key()
                 && image.as_deref() == Some("FULL");
             Arc::new(Reader { selected, shape, has_integer_key })
         };
@@ -281,6 +283,15 @@ impl Lines {
         self.opening = opening(&self.position.to_string(), self.lsn, &self.position);
         self.mark("snapshot_end", "SET foreign_key_checks=1;\n", true)
     }
+}
+
+/// Before any row is sent, as the feed after the snapshot would do.
+fn check_masks(masks: &Masks, tables: &[Table], mariadb: bool) -> Result<(), String> {
+    let tables = tables.iter().filter(|_| !masks.is_empty());
+    tables.filter_map(|table| declared(table, mariadb)).try_for_each(|table| {
+        masks.check_generated(&table)?;
+        table.foreign_keys.iter().try_for_each(|key| masks.check_cascade((&table.name, key), false))
+    })
 }
 
 fn declared(table: &Table, mariadb: bool) -> Option<schema::Table> {

@@ -53,6 +53,6 @@ impl Options {
 
     /// The warnings that the feed after the snapshot would start with. Blocks its thread.
     pub fn warnings(&self, definitions: &Definitions) -> Vec<Warning> {
-        Filters { tables: &self.tables, excluded: &self.shape.excluded, definitions }.warnings()
+        Filters { tables: &self.tables, masks: &self.shape.masks, definitions }.warnings()
     }
 }

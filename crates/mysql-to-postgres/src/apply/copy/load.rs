@@ -235,7 +235,8 @@ impl Staged {
             .map_err(|error| Error::Refused(error.to_string()))?;
         let reader = reader.with_bytes(|column| selection.stores_bytes(&wanted.name, column));
         self.create(wanted, layout).await?;
-        let converter = Converter { table: &catalog.schema.tables[&wanted.name], layout };
+        let converter =
+            Converter { table: &catalog.schema.tables[&wanted.name], layout, selection };
         let (mut load, mut replacements) =
             (Load::start(session, converter, reader).await?, Replacements::default());
         loop {

@@ -16,6 +16,7 @@ pub(super) mod snapshot;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use plimsoll_mysql_backend::feed::Columns;
 use plimsoll_node::explain::{Code, Coded};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -74,6 +75,8 @@ pub(super) struct Copier {
     pub need_parents: BTreeSet<TableName>,
     /// What earlier rounds of the same copy have done.
     pub done: Option<Done>,
+    /// What the first snapshot had, while the catalog has no tables.
+    pub first_columns: Option<Columns>,
 }
 
 impl Copier {
@@ -91,6 +94,7 @@ impl Copier {
             setbacks: Setbacks::default(),
             need_parents: BTreeSet::new(),
             done: None,
+            first_columns: None,
         }
     }
 

@@ -213,7 +213,8 @@ impl Staged {
             .reader(&export.tables[exported])
             .map_err(|error| Error::Refused(error.to_string()))?;
         let reader = reader.with_bytes(|column| self.replica.selection.stores_bytes(name, column));
-        let target = Overwrite::new(Converter { table, layout }, reader)?;
+        let selection = std::sync::Arc::clone(&self.replica.selection);
+        let target = Overwrite::new(Converter { table, layout, selection: &selection }, reader)?;
         let from = self.replica.partial().map(|partial| partial.cursor.clone());
         download
             .choose(&Choice { tables: vec![exported], max_rate: origin.max_rate, from })

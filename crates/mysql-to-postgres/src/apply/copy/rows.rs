@@ -95,14 +95,14 @@ impl<'a> Load<'a> {
         mut replacements: Option<&mut Replacements>,
     ) -> Result<(), Error> {
         let converter @ Converter { layout, .. } = &self.reader.converter;
-        let all: Vec<usize> = (0..layout.columns.len()).collect();
+        let all: Vec<usize> = layout.stored().collect();
         let (mut cells, mut piece) = (Vec::new(), Vec::with_capacity(2 * PIECE_BYTES));
         for selected in rows.values() {
             cells.clear();
             self.reader.read(selected, |values| {
                 converter.row(values, &all, &mut cells, replacements.as_deref_mut())
             })?;
-            for (cell, column) in Cells(&cells).zip(&layout.columns) {
+            for (cell, column) in Cells(&cells).zip(all.iter().map(|at| &layout.columns[*at])) {
                 match (cell, column.kind) {
                     (None, _) => piece.extend_from_slice(b"\\N"),
                     (_, Type::Bytea) => piece.extend_from_slice(b"\\\\x"),

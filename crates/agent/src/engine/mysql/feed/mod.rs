@@ -40,11 +40,12 @@ use super::parts::MysqlParts;
 pub(crate) async fn begin(
     parts: &MysqlParts,
     asked: Result<Query<Asked>, QueryRejection>,
+    hash_key: Option<&[u8]>,
 ) -> Result<Feed, Refused> {
     let Query(asked) = asked.map_err(|error| bad(error.body_text()))?;
-    let request = asked.request()?;
+    let request = asked.request(hash_key)?;
     let Options { tables, added, sql, has_destination, .. } = request.options.clone();
-    let wanted = asked.wanted();
+    let wanted = asked.wanted(&request.options.shape.masks);
     let name = asked.consumer.map(name).transpose()?;
     let known = match name.clone() {
         Some(name) => find(parts, name).await?,

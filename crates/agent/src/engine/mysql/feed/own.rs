@@ -28,13 +28,18 @@ impl OwnFeeds {
         OwnFeeds { parts, runtime: Handle::current() }
     }
 
-    /// What `GET` of this path and query would stream. A long line comes in several chunks.
+    /// What `GET` of this path and query would stream, with this value of the key's header. A long line comes in several chunks.
     ///
     /// # Errors
     /// As the route.
-    pub fn open(&self, path: &str) -> Result<impl Iterator<Item = Bytes> + use<>, Refused> {
+    pub fn open(
+        &self,
+        path: &str,
+        hash_key: Option<&[u8]>,
+    ) -> Result<impl Iterator<Item = Bytes> + use<>, Refused> {
         let asked = Query::try_from_uri(&path.parse::<Uri>().map_err(bad)?);
-        let mut feed = self.runtime.block_on(Box::pin(super::begin(&self.parts, asked)))?;
+        let mut feed =
+            self.runtime.block_on(Box::pin(super::begin(&self.parts, asked, hash_key)))?;
         let chunks = std::iter::from_fn(move || feed.chunks.blocking_recv());
         Ok(chunks.map(|chunk| chunk.unwrap_or_else(super::last_line)))
     }

@@ -2,7 +2,7 @@
 
 use plimsoll_mysql_backend::feed::binlog_start::BinlogStart;
 use plimsoll_mysql_backend::feed::snapshot::Options;
-use plimsoll_mysql_backend::feed::{Marks, Shape, Tables};
+use plimsoll_mysql_backend::feed::{HashKey, Marks, Masks, Shape, Tables};
 use plimsoll_node::config::duration;
 use plimsoll_replication::report::FeedStart;
 use schemars::JsonSchema;
@@ -17,6 +17,7 @@ pub(crate) struct Asked {
     pub(super) consumer: Option<String>,
     pub(super) from: Option<String>,
     tables: Option<String>,
+    exclude_tables: Option<String>,
     #[serde(default)]
     format: Format,
     /// In SQL: leave out what makes triggers and scheduled events.
@@ -37,6 +38,7 @@ pub(crate) struct Asked {
     /// Read the existing rows of these tables, for a consumer that has the others.
     snapshot_tables: Option<String>,
     exclude_columns: Option<String>,
+    hash_columns: Option<String>,
     /// Only warn about filters that match nothing.
     #[serde(default)]
     allow_missing: bool,
@@ -70,7 +72,7 @@ fn on() -> bool {
 }
 
 impl Asked {
-    pub(super) fn wanted(&self) -> Wanted {
+    pub(super) fn wanted(&self, masks: &Masks) -> Wanted {
         let start = match self.from.as_deref() {
             None => self.snapshot.then_some(FeedStart::Snapshot),
             Some("earliest") => Some(FeedStart::Earliest),
@@ -80,7 +82,11 @@ impl Asked {
             })),
         };
         Wanted {
-            filters: filters(self.tables.as_deref(), self.exclude_columns.as_deref()),
+            filters: filters(
+                [&self.tables, &self.exclude_tables, &self.exclude_columns, &self.hash_columns]
+                    .map(Option::as_deref),
+                masks.key().map(HashKey::id),
+            ),
             start,
             changes_filters: self.change_filters || self.snapshot_tables.is_some(),
             destination: self.destination.clone().map(shortened),
@@ -89,17 +95,25 @@ impl Asked {
         }
     }
 
-    pub(super) fn request(&self) -> Result<Request, Refused> {
+    /// `hash_key` is the value of that header.
+    pub(super) fn request(&self, hash_key: Option<&[u8]>) -> Result<Request, Refused> {
         let &Asked { column_types, describe_ddl, describe_tables, .. } = self;
         let &Asked { without_triggers, report_statements, allow_missing, .. } = self;
         let tables = |text: &Option<String>| {
             text.as_deref().map(str::parse::<Tables>).transpose().map_err(bad)
         };
-        let (tables, added) =
-            (tables(&self.tables)?.unwrap_or_default(), tables(&self.snapshot_tables)?);
-        let excluded = self.exclude_columns.as_deref().map(str::parse).transpose().map_err(bad)?;
+        let (added, left_out) = (tables(&self.snapshot_tables)?, tables(&self.exclude_tables)?);
+        let tables =
+            tables(&self.tables)?.unwrap_or_default().without(left_out.unwrap_or_default());
+        let key = hash_key.map(HashKey::from_header).transpose().map_err(bad)?;
+        let masks = Masks::new(self.exclude_columns.as_deref(), self.hash_columns.as_deref(), key);
+        if self.hash_columns.is_some() && !self.convert_charsets {
+            return Err(bad(
+                "hash_columns needs convert_charsets=true, so that equal text has equal hashes",
+            ));
+        }
         let shape = Shape {
-            excluded: excluded.unwrap_or_default(),
+            masks: masks.map_err(bad)?,
             convert_charsets: self.convert_charsets,
             convert_types: self.convert_types,
             column_types,
@@ -109,15 +123,17 @@ impl Asked {
         };
         let sql = matches!(self.format, Format::Sql);
         if sql
-            && (self.exclude_columns.is_some()
+            && (!shape.masks.is_empty()
                 || column_types
                 || describe_ddl
                 || describe_tables
                 || self.resumable
                 || added.is_some())
         {
-            return Err(bad("exclude_columns, column_types, describe_ddl, describe_tables, \
-                 resumable and snapshot_tables need format=json"));
+            return Err(bad(
+                "exclude_columns, hash_columns, column_types, describe_ddl, describe_tables, \
+                 resumable and snapshot_tables need format=json",
+            ));
         }
         if self.snapshot && self.from.is_some() {
             return Err(bad("pass either snapshot=true or from"));

@@ -36,8 +36,8 @@ impl Request {
         let (options, definitions) = (self.options.clone(), definitions::for_feed(parts));
         let checking = tokio::task::spawn_blocking(move || {
             after.into_iter().for_each(|position| definitions.advance(position));
-            let (tables, excluded) = (&options.tables, &options.shape.excluded);
-            Filters { tables, excluded, definitions: &definitions }.refusal()
+            let (tables, masks) = (&options.tables, &options.shape.masks);
+            Filters { tables, masks, definitions: &definitions }.refusal()
         });
         checking.await.map_err(|_| broken_off())?.map_or(Ok(()), |why| Err(unmatched(why)))
     }
@@ -52,7 +52,7 @@ impl Request {
             return Ok(());
         }
         let (tables, definitions) = (self.options.tables.clone(), definitions::for_feed(parts));
-        let excluded = self.options.shape.excluded.clone();
+        let excluded = self.options.shape.masks.excluded.clone();
         let checking = tokio::task::spawn_blocking(move || {
             after.into_iter().for_each(|position| definitions.advance(position));
             topics::check(&tables, &excluded, &definitions)

@@ -32,15 +32,19 @@ pub(super) enum Begin {
 }
 
 /// The filters as they are stored and shown. The order of their entries does not matter.
-pub(super) fn filters(tables: Option<&str>, exclude_columns: Option<&str>) -> String {
+/// The lists are those of the options that are named here.
+pub(super) fn filters(lists: [Option<&str>; 4], hash_key: Option<&str>) -> String {
     let option = |(name, list): (&str, Option<&str>)| {
         let mut entries: Vec<&str> = list?.split(',').collect();
         entries.sort_unstable();
         entries.dedup();
         Some(format!("{name} {}", entries.join(",")))
     };
-    let options = [("--tables", tables), ("--exclude-columns", exclude_columns)];
-    shortened(options.into_iter().filter_map(option).collect::<Vec<_>>().join(" "))
+    let options = ["--tables", "--exclude-tables", "--exclude-columns", "--hash-columns"];
+    let key = hash_key.map(|id| format!("and the hash key {id}"));
+    shortened(
+        options.into_iter().zip(lists).filter_map(option).chain(key).collect::<Vec<_>>().join(" "),
+    )
 }
 
 /// A text that is stored with a consumer.
@@ -204,8 +208,10 @@ mod tests {
 
     #[test]
     fn filters_are_equal_in_any_order_and_differ_at_any_length() {
-        assert_eq!(filters(Some("a.c,a.b,a.c"), None), "--tables a.b,a.c");
-        let long = |last: &str| filters(Some(&format!("a.{},{last}", "é".repeat(400))), None);
+        assert_eq!(filters([Some("a.c,a.b,a.c"), None, None, None], None), "--tables a.b,a.c");
+        let long = |last: &str| {
+            filters([Some(&format!("a.{}", "é".repeat(400))), None, None, None], Some(last))
+        };
         assert!(long("z.y") != long("z.z") && long("z.y").len() < FILTERS_MAX + 30);
     }
 }

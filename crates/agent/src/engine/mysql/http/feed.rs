@@ -9,10 +9,10 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::extract::{Extension, Path, Query, State};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use plimsoll_mysql_backend::feed::Feed;
+use plimsoll_mysql_backend::feed::{Feed, HashKey};
 use plimsoll_node::http::Busy;
 use plimsoll_replication::report::{Consumer, ConsumerAsk};
 use schemars::JsonSchema;
@@ -33,8 +33,10 @@ pub(crate) async fn changes(
     State(parts): State<MysqlParts>,
     Extension(busy): Extension<Arc<Busy>>,
     asked: Result<Query<Asked>, QueryRejection>,
+    headers: HeaderMap,
 ) -> Response {
-    match Box::pin(feed::begin(&parts, asked)).await {
+    let hash_key = headers.get(HashKey::HEADER).map(HeaderValue::as_bytes);
+    match Box::pin(feed::begin(&parts, asked, hash_key)).await {
         Ok(feed) => {
             let (sender, mut pieces) = mpsc::channel(1);
             tokio::spawn(forward(feed, sender, busy));
