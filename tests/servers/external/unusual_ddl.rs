@@ -57,11 +57,11 @@ async fn an_excluded_value_comes_under_no_other_name(kind: Kind) -> Result<()> {
     Ok(())
 }
 
-/// The servers keep the children. MySQL 8 deletes them again after a restart.
+/// The servers keep the children. MySQL 8 and later delete them again after a restart.
 async fn a_copied_parent_cascades_as_at_the_source(kind: Kind) -> Result<()> {
-    let version = (kind == Kind::Mysql).then_some("8.4");
+    let as_before_9_6 = "loose_innodb_native_foreign_keys=ON";
     let (server, postgres) =
-        tokio::try_join!(Server::start_version(kind, version, 1, ""), Standalone::start(&[]))?;
+        tokio::try_join!(Server::start(kind, 1, as_before_9_6), Standalone::start(&[]))?;
     let key = "CONSTRAINT k FOREIGN KEY (p) REFERENCES $p (id) ON DELETE CASCADE";
     let tables = format!(
         "CREATE DATABASE shop; USE shop; CREATE TABLE p (id INT PRIMARY KEY, n INT); CREATE TABLE marks (id INT); \

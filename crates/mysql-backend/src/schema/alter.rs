@@ -91,8 +91,8 @@ fn doubt_foreign_keys(edit: &mut Edit<'_>, session: &Session, name: &TableName) 
             table.foreign_keys.iter().any(|key| table.name == *name || key.parent == *name)
         };
         edit.make_stale_where(involved, Doubt::Keys, &reason);
-    } else if session.version < 90_600 {
-        // The catalog has the new name, and InnoDB's cache the old one. Later versions log what they cascade.
+    } else if !edit.schema.context.logs_cascades() {
+        // The catalog has the new name, and InnoDB's cache the old one. A table's keys to itself keep working.
         let why = format!(
             "one ALTER TABLE has renamed and changed its parent {name}, after which MySQL may not cascade until it \
              is restarted or the foreign key is added again; do one of these first"

@@ -36,6 +36,9 @@ pub struct Export {
     /// The server logs no column names.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_row_metadata: bool,
+    /// MySQL's `innodb_native_foreign_keys`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub native_foreign_keys: bool,
     /// For a copy: DDL up to this record may have run while the definitions were read.
     #[serde(default)]
     pub read_until: Option<Lsn>,
@@ -80,6 +83,7 @@ pub fn context_of(export: &Export) -> Context {
         context.databases.insert(name, charset::of_collation(named).unwrap_or_default());
     }
     context.lacks_row_metadata = export.lacks_row_metadata;
+    context.native_foreign_keys = export.native_foreign_keys;
     context
 }
 

@@ -57,12 +57,19 @@ pub struct Context {
     pub temporary_tables: Vec<TableName>,
     /// Column names must come from the definitions: the source logs none.
     pub lacks_row_metadata: bool,
+    /// MySQL's `innodb_native_foreign_keys`.
+    pub native_foreign_keys: bool,
     /// The definitions were read while the next statements ran, and may have their effects already.
     #[serde(skip)]
     pub is_ahead: bool,
 }
 
 impl Context {
+    /// Whether the rows that a foreign key changes are in the binlog.
+    pub fn logs_cascades(&self) -> bool {
+        !self.mariadb && self.version >= 90_600 && !self.native_foreign_keys
+    }
+
     /// The name under which the schema has this table.
     pub fn table_name(&self, database: &str, name: &str) -> TableName {
         let fold =

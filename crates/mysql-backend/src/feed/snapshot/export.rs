@@ -18,8 +18,9 @@ pub use crate::schema::{Export, ExportedTable};
 pub const REQUIRED: [(&str, &str); 2] = [("binlog_format", "ROW"), ("binlog_row_image", "FULL")];
 
 /// MySQL 5.7 and MariaDB 10.4 lack the variable.
-async fn logs_column_names(session: &mut Session) -> Result<bool, server::Error> {
-    Ok(text(&session.row("SHOW GLOBAL VARIABLES LIKE 'binlog_row_metadata'").await?, 1) == "FULL")
+/// Empty if this version lacks the variable.
+async fn variable(session: &mut Session, name: &str) -> Result<String, server::Error> {
+    Ok(text(&session.row(format!("SHOW GLOBAL VARIABLES LIKE '{name}'")).await?, 1))
 }
 
 /// The tables whose rows are wanted.
@@ -127,7 +128,8 @@ impl Export {
                 .chain(&routines)
                 .any(|row| text(row, 3) == "1"),
             missing_settings,
-            lacks_row_metadata: !logs_column_names(session).await?,
+            lacks_row_metadata: variable(session, "binlog_row_metadata").await? != "FULL",
+            native_foreign_keys: variable(session, "innodb_native_foreign_keys").await? == "ON",
             read_until: None,
         })
     }
