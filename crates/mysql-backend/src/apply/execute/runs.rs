@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use wal::Lsn;
 
 use super::connections;
-use super::parallel::{Backlog, Ended, FurtherSession, STEP_MAX};
+use super::parallel::{Backlog, Ended, FurtherSession};
 use super::worker::Worker;
 use crate::apply::Error;
 use crate::apply::plan::packet::Part;
@@ -22,8 +22,8 @@ use crate::apply::table_name::TableName;
 
 /// A batch of this length shows that one session is near its limit: it had to wait for one as long.
 const FULL_BATCH: Duration = Duration::from_millis(40);
-/// A shorter backlog is not worth a trial of more sessions, which may be slower.
-const TRIAL_FROM: Duration = Duration::from_secs(1);
+/// A step that took longer has waited for something.
+const STEP_MAX: Duration = Duration::from_secs(1);
 
 /// Whether it has nothing but row events.
 fn may_be_in_run(item: &Item<Work>) -> bool {
@@ -136,7 +136,7 @@ impl Worker<'_> {
         let share = time.min(STEP_MAX).mul_f64((under_way as f64 / sessions as f64).min(1.0));
         self.count_busy(share);
         if is_behind && sessions > 1 {
-            self.parallel.tuner.applied(bytes, time, Backlog::Long);
+            self.parallel.tuner.applied(bytes, time, Backlog::LONG);
         }
         let sessions = self.parallel.tuner.sessions();
         self.parallel.close_from(if sessions > 1 { sessions } else { 0 }).await;
@@ -156,11 +156,8 @@ impl Worker<'_> {
         if time >= FULL_BATCH {
             self.count_busy(time);
         }
-        let backlog = match self.prefetch.window() {
-            _ if time.min(STEP_MAX).mul_f64(batches_left) < TRIAL_FROM => Backlog::Short,
-            Some(_) => Backlog::OnDisk,
-            None => Backlog::Long,
-        };
+        let is_on_disk = self.prefetch.window().is_some();
+        let backlog = Backlog { bytes: bytes as f64 * batches_left, is_on_disk };
         // What cannot be in a run counts for the rate of several sessions too.
         if records > 0 && (self.parallel.tuner.sessions() == 1 || time >= FULL_BATCH) {
             self.parallel.tuner.applied(bytes, time, backlog);

@@ -25,6 +25,7 @@ const REPLICA_AGENT: &str = "s2-agent";
 const SOURCE_AGENT: &str = "s1-agent";
 /// Added to each page read of the disk-bound workload, as on a network volume.
 const READ_DELAY: Duration = Duration::from_micros(500);
+const BACKUP_LOCK: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(2);
 
 /// Who applies the backlog.
@@ -34,6 +35,8 @@ pub enum Applier<'a> {
     Agent(&'a Path),
     /// Our agent with this value of `PLIMSOLL_APPLY_SESSIONS`, through a [`Proxy`].
     Projected(&'a str),
+    /// Our agent with this value of `PLIMSOLL_APPLY_SESSIONS`, or none, after its first batch has waited for a lock.
+    Unlocked(Option<&'a str>),
     /// With this many parallel workers.
     Native(u32),
 }
@@ -120,11 +123,12 @@ impl Backlog {
         let (source, replica) = (self.cluster.source()?, self.restore_replica().await?);
         let cost = match applier {
             Applier::Agent(program) => {
-                let mut agent = Command::new(program);
-                agent
-                    .args(["agent", "--config"])
-                    .arg(self.cluster.dir().join("conf/s2-agent.toml"));
-                self.ours(&source, &replica, agent).await?
+                self.ours(&source, &replica, self.agent(program), Duration::ZERO).await?
+            }
+            Applier::Unlocked(sessions) => {
+                let mut agent = self.agent(&program());
+                agent.envs(sessions.map(|sessions| ("PLIMSOLL_APPLY_SESSIONS", sessions)));
+                self.ours(&source, &replica, agent, BACKUP_LOCK).await?
             }
             Applier::Projected(sessions) => {
                 let [socket, usual, config] =
@@ -143,7 +147,10 @@ impl Backlog {
                     .args(["agent", "--config"])
                     .arg(config)
                     .env("PLIMSOLL_APPLY_SESSIONS", sessions);
-                Cost { proxy: Some(proxy), ..self.ours(&source, &replica, agent).await? }
+                Cost {
+                    proxy: Some(proxy),
+                    ..self.ours(&source, &replica, agent, Duration::ZERO).await?
+                }
             }
             Applier::Native(workers) => self.native(&source, &replica, workers).await?,
         };
@@ -161,6 +168,12 @@ impl Backlog {
         self.cluster.end().await
     }
 
+    fn agent(&self, program: &Path) -> Command {
+        let mut agent = Command::new(program);
+        agent.args(["agent", "--config"]).arg(self.cluster.dir().join("conf/s2-agent.toml"));
+        agent
+    }
+
     async fn restore_replica(&self) -> Result<Server> {
         let (data, saved) = directories(&self.cluster);
         std::fs::remove_dir_all(&data).with_context(|| format!("remove {}", data.display()))?;
@@ -174,8 +187,14 @@ impl Backlog {
     }
 
     /// Timed from the moment that the applier gets its lock. A replica is relaxed only while its applier runs, so that one
-    /// waits for the table of its first statement instead.
-    async fn ours(&self, source: &Server, replica: &Server, mut agent: Command) -> Result<Cost> {
+    /// waits for the table of its first statement instead. With `locked`, it is timed from the end of a table lock that lasts so long.
+    async fn ours(
+        &self,
+        source: &Server,
+        replica: &Server,
+        mut agent: Command,
+        locked: Duration,
+    ) -> Result<Cost> {
         let mut conn = Cluster::connect(replica).await?;
         let (lock, unlock) = match self.relaxed {
             true => ("LOCK TABLES plimsoll.intent READ".to_owned(), "UNLOCK TABLES".to_owned()),
@@ -198,6 +217,10 @@ impl Backlog {
         })
         .await?;
         sync()?;
+        let mut backup = Cluster::connect(replica).await?;
+        if !locked.is_zero() {
+            backup.query_drop(format!("LOCK TABLES {SCHEMA}.sbtest1 READ")).await?;
+        }
         conn.query_drop(unlock).await?;
         let (is_free, until) =
             (format!("SELECT IS_FREE_LOCK({APPLIER_LOCK})"), Instant::now() + CATCH_UP_MAX);
@@ -205,6 +228,8 @@ impl Backlog {
             ensure!(Instant::now() < until, "the applier does not start");
             tokio::time::sleep(POLL).await;
         }
+        tokio::time::sleep(locked).await;
+        backup.query_drop("UNLOCK TABLES").await?;
         let pid = agent.id().context("the agent has ended")?;
         let (before, threads) = (processor_of(pid)?, thread_times(pid)?);
         let cost = self.measure(replica, side::ours_caught_up(source, replica)).await?;

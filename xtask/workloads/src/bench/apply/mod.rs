@@ -101,6 +101,9 @@ async fn compare(
             Box::pin(project(&backlog, name, report)).await?;
         }
     }
+    if workload == Workload::InMemory {
+        Box::pin(after_a_lock(bench, &backlog, name, report)).await?;
+    }
     backlog.end().await?;
     let [(few, _), (many, _)] = NATIVE;
     let best = if report.median(few, &rate)? > report.median(many, &rate)? { few } else { many };
@@ -114,6 +117,30 @@ async fn compare(
         report.hold(&busiest_thread(name), EIGHT_SESSIONS, Aim::AtMost(0.167))?;
     }
     Ok(())
+}
+
+/// The number of sessions that the applier chooses, against the best fixed one.
+async fn after_a_lock(
+    bench: Bench,
+    backlog: &Backlog,
+    name: &str,
+    report: &mut Report,
+) -> Result<()> {
+    let (rate, ours) = (format!("{name} after a lock, transactions a second"), Side::Ours.name());
+    let fixed = [(ONE_SESSION, Some("1")), ("4 sessions", Some("4")), (EIGHT_SESSIONS, Some("8"))];
+    for _ in 0..bench.runs {
+        for (side, sessions) in fixed.into_iter().chain([(ours, None)]) {
+            let cost = backlog.apply(Applier::Unlocked(sessions)).await?;
+            report.add(side, &rate, "tps", cost.transactions / cost.time.as_secs_f64());
+        }
+    }
+    let mut best = ONE_SESSION;
+    for (side, _) in fixed {
+        if report.median(side, &rate)? > report.median(best, &rate)? {
+            best = side;
+        }
+    }
+    report.compare(&rate, ours, best, Aim::AtLeast(0.9))
 }
 
 fn busiest_thread(workload: &str) -> String {

@@ -3,6 +3,7 @@
 //! Each run is one server transaction with the checkpoint, and runs commit in log order (I8, I12). `session` executes one,
 //! and `tuner` chooses how many are under way. `runs`, beside this folder, connects them to the main session.
 
+mod rate;
 mod read_views;
 mod session;
 mod tuner;
@@ -19,7 +20,7 @@ use wal::Lsn;
 
 pub use self::session::FurtherSession;
 use self::session::{Outcome, Turns};
-pub use self::tuner::{Backlog, STEP_MAX, Tuner};
+pub use self::tuner::{Backlog, Tuner};
 use crate::apply::Error;
 use crate::apply::plan::dependencies::Dependencies;
 use crate::apply::plan::run::{Known, Turn, statements};

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use super::rate::Meter;
 use crate::apply::plan::run::BYTES_MAX;
 use crate::apply::position::lock::SESSIONS_MAX;
 
@@ -14,34 +15,28 @@ const RUN_TIME: Duration = Duration::from_millis(25);
 /// A longer run reads more of its rows in key order, and so fewer pages.
 const RUN_TIME_ON_DISK: Duration = Duration::from_millis(200);
 const FIRST_RUN_BYTES: usize = 64 << 10;
-/// One measurement lasts at least so long.
-const WINDOW: Duration = Duration::from_millis(250);
-/// A step that took longer has waited for something.
-pub const STEP_MAX: Duration = Duration::from_secs(1);
 /// More sessions must be so much faster.
 const GAIN: f64 = 1.1;
+/// A shorter backlog is not worth a trial, which may be slower.
+const TRIAL_FROM: Duration = Duration::from_secs(1);
 /// Time under a backlog between two trials. It doubles with each one that changes nothing.
 const PAUSE: Duration = Duration::from_secs(4);
-const PAUSE_MAX: Duration = Duration::from_secs(64);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// With so many failures in one measurement, it goes back to one session.
 const FAILURES_MAX: u32 = 2;
 
 /// What is left to apply.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Backlog {
-    /// It would be over before a trial could pay.
-    Short,
-    Long,
-    /// Long, and the server waits for page reads.
-    OnDisk,
+#[derive(Debug, Clone, Copy)]
+pub struct Backlog {
+    /// An estimate.
+    pub bytes: f64,
+    /// The server waits for page reads.
+    pub is_on_disk: bool,
 }
 
-#[derive(Debug, Clone, Copy, Default)]
-struct Window {
-    bytes: usize,
-    time: Duration,
-    steps: usize,
-    failures: u32,
+impl Backlog {
+    /// For a backlog whose size is not known.
+    pub const LONG: Backlog = Backlog { bytes: f64::INFINITY, is_on_disk: false };
 }
 
 #[derive(Debug)]
@@ -51,9 +46,8 @@ pub struct Tuner {
     trial: Option<usize>,
     /// Bytes per second at `level`.
     rate: f64,
-    window: Window,
-    /// Steps to leave out of the measurement, while runs of an earlier level end.
-    settling: usize,
+    meter: Meter,
+    failures: u32,
     until_trial: Duration,
     pause: Duration,
     tries_more: bool,
@@ -73,8 +67,8 @@ impl Tuner {
             level: 0,
             trial: None,
             rate: 0.0,
-            window: Window::default(),
-            settling: 0,
+            meter: Meter::default(),
+            failures: 0,
             until_trial: Duration::ZERO,
             pause: PAUSE,
             tries_more: true,
@@ -102,56 +96,53 @@ impl Tuner {
 
     /// A batch or a run has committed under a backlog, `time` after the one before it.
     pub fn applied(&mut self, bytes: usize, time: Duration, backlog: Backlog) {
-        if self.settling > 0 {
-            self.settling -= 1;
-            return;
+        let before = self.sessions();
+        self.until_trial = self.until_trial.saturating_sub(time);
+        let Some(rate) = self.meter.add(bytes, time, before) else { return };
+        self.failures = 0;
+        let run_time = if backlog.is_on_disk { RUN_TIME_ON_DISK } else { RUN_TIME };
+        if self.trial.is_none() {
+            // One session alone would apply at least its share, and no more than all of them.
+            let all = (rate * run_time.as_secs_f64()) as usize;
+            self.run_bytes = self.run_bytes.clamp(all / before, all);
         }
-        let sessions = self.sessions();
-        let window = &mut self.window;
-        (window.bytes, window.time) = (window.bytes + bytes, window.time + time.min(STEP_MAX));
-        window.steps += 1;
-        // Sessions tend to commit in waves.
-        if window.time >= WINDOW && window.steps.is_multiple_of(sessions) {
-            let Window { bytes, time, .. } = std::mem::take(window);
-            self.measured(bytes, time, backlog);
+        self.choose(rate, backlog);
+        if self.sessions() != before {
+            let sessions = self.sessions();
+            self.meter = Meter::after(if sessions == 1 { 0 } else { before }, self.goal());
+            tracing::debug!(before, rate, sessions, "the applier tries another number of sessions");
         }
     }
 
     /// Runs were rolled back.
     pub fn failed(&mut self) {
-        self.window.failures += 1;
-        if self.window.failures >= FAILURES_MAX {
+        self.failures += 1;
+        if self.failures >= FAILURES_MAX {
             self.gave_up();
         }
     }
 
     /// Goes back to one session until the next trial.
     pub fn gave_up(&mut self) {
-        self.level = 0;
+        (self.level, self.meter, self.failures) = (0, Meter::default(), 0);
         self.end_trial();
-        self.tries_more = true;
     }
 
-    fn measured(&mut self, bytes: usize, time: Duration, backlog: Backlog) {
-        let (rate, before) = (bytes as f64 / time.as_secs_f64(), self.sessions());
-        if before == 1 {
-            let run_time = if backlog == Backlog::OnDisk { RUN_TIME_ON_DISK } else { RUN_TIME };
-            let bytes = bytes as u128 * run_time.as_micros() / time.as_micros();
-            self.run_bytes = bytes.try_into().unwrap_or(usize::MAX);
-        }
+    fn choose(&mut self, rate: f64, backlog: Backlog) {
         match self.trial {
             None => {
                 // The workload has changed.
                 if rate < self.rate / 2.0 && self.level > 0 {
                     (self.until_trial, self.tries_more) = (Duration::ZERO, false);
                 }
-                (self.rate, self.until_trial) = (rate, self.until_trial.saturating_sub(time));
-                if self.until_trial.is_zero() && self.fixed.is_none() && backlog != Backlog::Short {
+                self.rate = rate;
+                let is_long = backlog.bytes >= rate * TRIAL_FROM.as_secs_f64();
+                if self.until_trial.is_zero() && self.fixed.is_none() && is_long {
                     self.tries_more = self.next_level(backlog).is_some() == self.tries_more;
                     self.trial = self.next_level(backlog);
                 }
             }
-            Some(tried) if self.is_better(rate) => {
+            Some(tried) if rate > self.goal() => {
                 (self.level, self.rate, self.pause) = (tried, rate, PAUSE);
                 match self.next_level(backlog) {
                     Some(next) => self.trial = Some(next),
@@ -160,33 +151,28 @@ impl Tuner {
             }
             Some(_) => self.end_trial(),
         }
-        if self.sessions() != before {
-            self.settling = if self.sessions() == 1 { 0 } else { before };
-            tracing::debug!(
-                before,
-                rate,
-                sessions = self.sessions(),
-                "the applier tries another number of sessions"
-            );
-        }
     }
 
-    fn is_better(&self, rate: f64) -> bool {
-        if self.tries_more { rate > self.rate * GAIN } else { rate * GAIN > self.rate }
+    /// The rate that a trial must exceed.
+    fn goal(&self) -> f64 {
+        match self.trial {
+            None => 0.0,
+            Some(_) if self.tries_more => self.rate * GAIN,
+            Some(_) => self.rate / GAIN,
+        }
     }
 
     /// One session with page prefetch already has many reads under way, so a few sessions would not beat it.
     fn next_level(&self, backlog: Backlog) -> Option<usize> {
         match self.tries_more {
-            true if backlog == Backlog::OnDisk && self.level == 0 => Some(LEVELS.len() - 1),
+            true if backlog.is_on_disk && self.level == 0 => Some(LEVELS.len() - 1),
             true => Some(self.level + 1).filter(|next| *next < LEVELS.len()),
             false => self.level.checked_sub(1),
         }
     }
 
     fn end_trial(&mut self) {
-        (self.trial, self.window, self.settling) = (None, Window::default(), 0);
-        (self.until_trial, self.tries_more) = (self.pause, !self.tries_more);
+        (self.trial, self.until_trial, self.tries_more) = (None, self.pause, !self.tries_more);
         self.pause = PAUSE_MAX.min(self.pause * 2);
     }
 }
@@ -202,10 +188,10 @@ mod tests {
         let (mut time, mut bytes) = (Duration::ZERO, 0);
         while time.as_secs() < seconds {
             let rate = rates[LEVELS.iter().position(|level| *level == tuner.sessions()).unwrap()];
-            let step =
-                if tuner.sessions() == 1 { 3 * tuner.run_bytes() } else { tuner.run_bytes() };
+            // The main session's batches take 50 to 100 ms.
+            let step = if tuner.sessions() == 1 { 75 * rate as usize } else { tuner.run_bytes() };
             let took = Duration::from_secs_f64(step as f64 / f64::from(rate) / 1000.0);
-            tuner.applied(step, took, Backlog::Long);
+            tuner.applied(step, took, Backlog::LONG);
             (time, bytes) = (time + took, bytes + step);
         }
         bytes as f64 / time.as_secs_f64() / 1000.0
@@ -232,6 +218,37 @@ mod tests {
                 let reached = apply(&mut tuner, rates, 200);
                 prop_assert!(reached > 0.97 * best, "{reached} of {rates:?}");
             }
+        }
+    }
+
+    proptest! {
+        /// A history has some seconds of work, and then one step that has waited.
+        #[test]
+        fn locks_and_pauses_do_not_mislead_it(
+            rates in rates(),
+            history in prop::collection::vec((0_u64..5, 1_usize..100_000, 100_u64..60_000), 1..4),
+        ) {
+            let mut tuner = Tuner::new(None);
+            for (at, (seconds, bytes, millis)) in history.into_iter().enumerate() {
+                apply(&mut tuner, rates, seconds + u64::from(at > 0));
+                tuner.applied(bytes, Duration::from_millis(millis), Backlog::LONG);
+            }
+            let best = f64::from(*rates.iter().max().unwrap());
+            let reached = apply(&mut tuner, rates, 30);
+            prop_assert!(reached > 0.9 * best, "{reached} of {rates:?}");
+            let alone = f64::from(rates[0]) * 1000.0 * RUN_TIME.as_secs_f64();
+            prop_assert!(tuner.run_bytes as f64 > 0.9 * alone, "runs of {} bytes", tuner.run_bytes);
+        }
+    }
+
+    #[test]
+    fn a_short_backlog_after_a_lock_gets_no_trial() {
+        let mut tuner = Tuner::new(None);
+        let left = |steps: u32| Backlog { bytes: f64::from(steps) * 500e3, is_on_disk: false };
+        tuner.applied(2000, Duration::from_secs(10), left(20));
+        for steps in (0..20).rev() {
+            tuner.applied(500_000, Duration::from_millis(50), left(steps));
+            assert_eq!(tuner.sessions(), 1);
         }
     }
 
