@@ -11,6 +11,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
 use crate::bench::ours::peak_memory;
+use crate::bench::side::CATCH_UP_MAX;
 use crate::cluster::{Cluster, Server, processor_of, program};
 
 /// Dropping it kills the process.
@@ -49,6 +50,19 @@ impl Job {
         let output = child.stdout.take().context("no pipe")?;
         self.child = Some(child);
         Ok((began, output))
+    }
+
+    /// Starts it, and waits until it has ended without an error.
+    pub async fn run(&mut self) -> Result<Duration> {
+        let began = self.start()?;
+        let mut child = self.child.take().context("it was not started")?;
+        let ended = tokio::time::timeout(CATCH_UP_MAX, child.wait()).await;
+        ensure!(
+            matches!(ended, Ok(Ok(status)) if status.success()),
+            "{ended:?}: {}",
+            self.errors()
+        );
+        Ok(began.elapsed())
     }
 
     pub async fn stop(&mut self) -> Result<()> {

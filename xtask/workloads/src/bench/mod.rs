@@ -42,6 +42,7 @@ mod switchover;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
+use clap::ValueEnum;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cluster::Flavor;
@@ -82,6 +83,10 @@ enum What {
     Postgres,
     /// An external source: `mirror` beside a cluster's PostgreSQL replica, and `tail --source` beside Debezium.
     External,
+    /// `tail --to` Kafka and a webhook; beside the same Kafka client alone, `tail` into a pipe, and Debezium.
+    Destinations,
+    /// The first copy of `mirror`, beside pgloader; and that of 2,000 small tables.
+    Mirror,
     /// The change feed's rate, delay and snapshot; beside mariadb-binlog or mysqlbinlog, and the dump tool.
     Feed,
     /// A PostgreSQL source: pgbench, failover, log size and memory; beside native quorum commit and Patroni.
@@ -97,7 +102,7 @@ enum What {
 pub struct Args {
     #[arg(value_enum)]
     what: What,
-    /// Server flavor; if not given, MariaDB, and for `log` MySQL, whose own compression it is beside.
+    /// Server flavor; if not given, MariaDB, and MySQL for `log` and `destinations`, whose peers need it.
     #[arg(long, value_enum)]
     server: Option<Flavor>,
     /// How often each side is measured; what is shown is the median. Default: 5, or 3 for `postgres-source`.
@@ -119,8 +124,8 @@ pub struct Args {
     /// `reads` and `router`: measure only the figures that have a target, in about two minutes.
     #[arg(long)]
     targets: bool,
-    /// `seed`, `postgres` and `external`: megabytes of rows to copy. Default: 2000, 400 and 200, or a hundredth
-    /// of that with --quick.
+    /// `seed`, `postgres`, `mirror` and `external`: megabytes of rows to copy. Default: 2000, 400, 400 and 200, or a
+    /// hundredth of that with --quick.
     /// `postgres-source`: megabytes of WAL in the large transaction. Default: 2000, or 20 with --quick.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     megabytes: Option<u64>,
@@ -194,9 +199,9 @@ pub fn run(args: &Args) -> Result<()> {
         args.megabytes.is_none()
             || matches!(
                 args.what,
-                What::Seed | What::Postgres | What::External | What::PostgresSource
+                What::Seed | What::Postgres | What::Mirror | What::External | What::PostgresSource
             ),
-        "--megabytes is for `bench seed`, `bench postgres`, `bench external` and `bench postgres-source`"
+        "--megabytes is for `bench seed`, `bench postgres`, `bench mirror`, `bench external` and `bench postgres-source`"
     );
     ensure!(
         !args.postgres_source.are_given() || args.what == What::PostgresSource,
@@ -215,7 +220,7 @@ pub fn run(args: &Args) -> Result<()> {
             bail!("`bench postgres-source` takes no --server; use --postgres-version")
         }
         (What::Log, Some(Flavor::Mariadb)) => bail!("`bench log` needs MySQL: leave --server away"),
-        (What::Log, _) => Flavor::Mysql,
+        (What::Log, _) | (What::Destinations, None) => Flavor::Mysql,
         (_, flavor) => flavor.unwrap_or(Flavor::Mariadb),
     };
     // Without the tests' browser and client libraries. Each benchmark installs its own peers.
@@ -241,32 +246,18 @@ pub fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
+fn name(what: What, bench: Bench) -> &'static str {
+    match what {
+        What::Failover if bench.host => "failover, host lost",
+        _ => what.to_possible_value().map_or("", |value| value.get_name().to_owned().leak()),
+    }
+}
+
 async fn measure(args: &Args, bench: Bench) -> Result<Report> {
     let what = args.what;
     let machine = Machine::describe().context("describe the machine")?;
     println!("{machine}");
-    let name = match what {
-        What::Capture => "capture",
-        What::Commit => "commit",
-        What::Apply => "apply",
-        What::Lag => "lag",
-        What::Binlog => "binlog",
-        What::Log => "log",
-        What::Router => "router",
-        What::Reads => "reads",
-        What::Failover if bench.host => "failover, host lost",
-        What::Failover => "failover",
-        What::Switchover => "switchover",
-        What::SlowMember => "slow-member",
-        What::Ranking => "ranking",
-        What::Seed => "seed",
-        What::Postgres => "postgres",
-        What::External => "external",
-        What::Feed => "feed",
-        What::PostgresSource => "postgres-source",
-        What::Scale => "scale",
-        What::Clusters => "clusters",
-    };
+    let name = name(what, bench);
     let mut report = Report::new(name, bench, machine);
     let megabytes = |usual, quick| args.megabytes.unwrap_or(bench.size(usual, quick));
     match what {
@@ -285,6 +276,10 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
         What::Seed => Box::pin(seed::run(bench, megabytes(2000, 20), &mut report)).await?,
         What::Postgres => Box::pin(postgres::run(bench, megabytes(400, 4), &mut report)).await?,
         What::External => Box::pin(external::run(bench, megabytes(200, 2), &mut report)).await?,
+        What::Destinations => Box::pin(external::destinations::run(bench, &mut report)).await?,
+        What::Mirror => {
+            Box::pin(external::first_copy::run(bench, megabytes(400, 4), &mut report)).await?
+        }
         What::Feed => Box::pin(feed::run(bench, &args.feed, &mut report)).await?,
         What::PostgresSource => {
             let kills = args.kills.unwrap_or(bench.size(30, 2));

@@ -20,11 +20,12 @@ const START_MAX: Duration = Duration::from_secs(120);
 /// How long a reader runs on after its first change, so that it stores its position.
 const SAVE_POSITION: Duration = Duration::from_secs(2);
 
-pub fn tail_job(cluster: &Cluster, reader: &Server) -> Job {
+/// `name` is that of its state directory.
+pub fn tail_job(cluster: &Cluster, reader: &Server, name: &str, options: &[&str]) -> Job {
     let Server { user, host, port, .. } = reader;
-    let mut command = plimsoll("tail", &cluster.home().join("tail"), reader);
-    command.arg("--source").arg(format!("mysql://{user}@{host}:{port}/{SCHEMA}"));
-    Job::new(cluster, "tail", command)
+    let mut command = plimsoll("tail", &cluster.home().join(name), reader);
+    command.arg("--source").arg(format!("mysql://{user}@{host}:{port}/{SCHEMA}")).args(options);
+    Job::new(cluster, name, command)
 }
 
 /// The table of the steady writer.

@@ -23,7 +23,11 @@ pub const FEW_TABLES: &str = "mirror, 10 tables";
 pub const MANY_TABLES: &str = "mirror, 2,000 tables";
 
 /// Mirrors `database`, or with "" all, into an empty target. Returns once it applies changes, with the seconds until then.
-async fn start(cluster: &Cluster, reader: &Server, database: &str) -> Result<(Job, Postgres, f64)> {
+pub async fn start(
+    cluster: &Cluster,
+    reader: &Server,
+    database: &str,
+) -> Result<(Job, Postgres, f64)> {
     postgres::empty(cluster, PEER).await?;
     let (to, name) = (postgres::owner(cluster, PEER)?, format!("mirror{database}"));
     let mut command = plimsoll("mirror", &cluster.home().join(&name), reader);

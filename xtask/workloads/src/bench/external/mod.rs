@@ -1,8 +1,12 @@
 //! `external`: `plimsoll mirror` against a cluster's PostgreSQL replica, and `plimsoll tail --source` against Debezium.
 
 mod debezium;
+pub mod destinations;
 mod feed;
+pub mod first_copy;
+mod kafka;
 mod mirror;
+mod webhook;
 
 use std::path::Path;
 
@@ -68,7 +72,7 @@ async fn external(bench: Bench, rows: u64, jars: Option<&Path>, report: &mut Rep
         let job = debezium.insert(Box::pin(debezium::job(&cluster, jars)).await?);
         Box::pin(feed::first_change(DEBEZIUM, job, &source, report)).await?;
     }
-    let mut tail = feed::tail_job(&cluster, &reader);
+    let mut tail = feed::tail_job(&cluster, &reader, "tail", &[]);
     Box::pin(feed::first_change(TAIL, &mut tail, &source, report)).await?;
     let (mut job, target) = Box::pin(mirror::copy(&cluster, &reader, &expected, report)).await?;
 

@@ -14,7 +14,7 @@ use crate::bench::report::{Aim, Report};
 use crate::bench::seed::{ROW_BYTES, SCHEMA, TABLES, generate};
 use crate::cluster::Cluster;
 
-const PGLOADER: &str = "pgloader";
+pub const PGLOADER: &str = "pgloader";
 pub const RATE: &str = "initial copy";
 pub const MEMORY: &str = "peak memory, initial copy";
 /// The fastest of five settings, which differed little.
@@ -70,7 +70,7 @@ pub async fn ours(
 }
 
 /// From its start until it exits.
-async fn pgloader(cluster: &Cluster) -> Result<(Postgres, f64)> {
+pub async fn pgloader(cluster: &Cluster) -> Result<(Postgres, f64)> {
     super::empty(cluster, PEER).await?;
     let (from, to) = (cluster.source()?, super::owner(cluster, PEER)?);
     let script = format!(
