@@ -20,7 +20,7 @@ pub use plimsoll_binlog_server::fuzzing::binlog_reader;
 pub use plimsoll_mysql::fuzzing::{gtid_set, payload, stream};
 pub use postgres::{postgres_message, postgres_standby, postgres_text, postgres_wal};
 pub use router::{answer, command};
-pub use texts::{config, invitation, promise, server_url, statement, token};
+pub use texts::{config, invitation, promise, properties, server_url, statement, token};
 pub use wal::fuzzing::{beginning, frame, index, parcel, record, segment};
 
 /// One binlog event, for the decoders and for the applier.
@@ -45,7 +45,7 @@ pub fn json(bytes: &[u8]) {
 pub type Target = fn(&[u8]);
 
 /// Every target by its name, which is also that of its program, its corpus and its regressions.
-pub const TARGETS: [(&str, Target); 29] = [
+pub const TARGETS: [(&str, Target); 30] = [
     ("segment", segment),
     ("frame", frame),
     ("record", record),
@@ -71,6 +71,7 @@ pub const TARGETS: [(&str, Target); 29] = [
     ("ddl", ddl),
     ("invitation", invitation),
     ("server_url", server_url),
+    ("properties", properties),
     ("postgres_message", postgres_message),
     ("postgres_wal", postgres_wal),
     ("postgres_standby", postgres_standby),

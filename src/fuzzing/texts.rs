@@ -19,6 +19,7 @@ use crate::router::statement::{
 };
 use crate::server::Flavor;
 use crate::setup::invitations::invitation::Invitation;
+use crate::setup::properties::{Property, login, parse};
 use crate::setup::url::{AdminUrl, ExternalUrl, PostgresUrl, ServerUrl};
 use crate::token::Token;
 
@@ -68,6 +69,23 @@ pub fn invitation(bytes: &[u8]) {
         if let Ok(invitation) = Invitation::parse(text) {
             assert!(Invitation::parse(&invitation.encode()) == Ok(invitation));
         }
+    }
+}
+
+/// The file of `--kafka-config`. What is read can be written and read again, and no error repeats a password.
+pub fn properties(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    drop(login(&text));
+    if let Err(error) = parse(&format!("sasl.password=hunter2{text}")) {
+        assert!(!error.contains("hunter2"), "{error}");
+    }
+    let escaped = |text: &str| {
+        Vec::from_iter(text.encode_utf16().map(|unit| format!("\\u{unit:04x}"))).concat()
+    };
+    for Property { key, value, .. } in parse(&text).unwrap_or_default() {
+        drop(login(&value));
+        let again = parse(&format!("{}={}", escaped(&key), escaped(&value)));
+        assert_eq!(again, Ok(vec![Property { line: 1, key, value }]));
     }
 }
 

@@ -14,6 +14,7 @@ pub(crate) mod mysql;
 pub(crate) mod password;
 pub(crate) mod postgres_replica;
 pub(crate) mod postgres_source;
+pub(crate) mod properties;
 pub(crate) mod url;
 
 use std::io::IsTerminal;

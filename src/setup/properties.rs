@@ -3,7 +3,7 @@
 const BLANK: [char; 3] = [' ', '\t', '\x0c'];
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Property {
+pub(crate) struct Property {
     /// From 1.
     pub line: usize,
     pub key: String,
@@ -11,7 +11,7 @@ pub(super) struct Property {
     pub value: String,
 }
 
-pub(super) fn parse(text: &str) -> Result<Vec<Property>, String> {
+pub(crate) fn parse(text: &str) -> Result<Vec<Property>, String> {
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
     let mut lines = (1..).zip(text.split(['\n', '\r']).map(|line| line.trim_start_matches(BLANK)));
     let mut all = Vec::new();
@@ -68,7 +68,7 @@ fn unescaped(text: &str) -> Option<String> {
 }
 
 /// The user and the password in `MODULE required username="…" password="…";`. `None` if it has anything else.
-pub(super) fn login(jaas: &str) -> Option<(String, String)> {
+pub(crate) fn login(jaas: &str) -> Option<(String, String)> {
     let (module, rest) = jaas.split_once(char::is_whitespace)?;
     let (_flag, mut rest) = rest.trim_start().split_once(char::is_whitespace)?;
     let (mut user, mut password) = (None, None);

@@ -1,7 +1,6 @@
 //! Kafka as a destination: a topic for each table, through librdkafka's idempotent producer.
 
 mod producer;
-mod properties;
 mod settings;
 
 use std::path::Path;
@@ -15,6 +14,7 @@ use rdkafka::ClientConfig;
 use self::producer::Kafka;
 use super::ledger::Ledger;
 use crate::explain::{Code, Coded};
+use crate::setup::properties;
 use crate::terminal::failure::Usage;
 
 /// With a database and a table of 64 characters each, a topic's name stays within Kafka's 249.

@@ -4,7 +4,7 @@ use rdkafka::ClientConfig;
 use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaConfRes;
 
-use super::properties::{Property, login};
+use crate::setup::properties::{Property, login};
 
 /// The settings on which order and delivery depend, each with its names and the spellings of its value.
 const FIXED: [(&[&str], &[&str]); 9] = [
@@ -128,8 +128,8 @@ fn check(key: &str, value: &str) -> Result<(), String> {
 mod tests {
     use rdkafka::producer::BaseProducer;
 
-    use super::super::properties::parse;
     use super::*;
+    use crate::setup::properties::parse;
 
     #[test]
     fn a_file_for_javas_client_configures_librdkafka() {
