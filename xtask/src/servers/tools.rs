@@ -15,6 +15,8 @@ const CONDA_CLIENTS: [&str; 3] = ["micromamba", "mamba", "conda"];
 /// The version that is installed, and the oldest that is used if the machine has one.
 const NEXTEST: (u32, u32, u32) = (0, 9, 132);
 const CARGO_DENY: &str = "0.19.0";
+/// With SQLite, so that its topics survive a restart.
+const TANSU: [&str; 4] = ["tansu", "--version", "0.6.0", "--features=libsql"];
 const ACTIONLINT: &str = "actionlint=1.7.12";
 const RUFF: &str = "ruff==0.14.*";
 /// It imports `pkg_resources`, which later versions of setuptools lack.
@@ -54,14 +56,27 @@ fn cargo_plugin(name: &str, version: &str) -> Result<PathBuf> {
         if let Some(client) = conda_client() {
             return conda(client, &format!("{package}={version}"), place, log);
         }
-        let mut install = cargo::command();
-        // Outside the workspace, whose compiler flags are not meant for it.
-        install.current_dir(&cache).args(["install", package.as_str(), "--locked", "--debug"]);
-        install.args(["--version", version, "--root"]).arg(place);
-        run_quietly(install.env("CARGO_PROFILE_DEV_DEBUG", "false"), log)
-            .with_context(|| format!("cannot build {package}"))
+        build(&[&package, "--version", version], place, log)
     })?;
     Ok(cache.join(name).join("bin").join(package))
+}
+
+/// Builds a program from crates.io in the least time. The first argument is its package.
+fn build(arguments: &[&str], place: &Path, log: &Path) -> Result<()> {
+    let mut install = cargo::command();
+    // Outside the workspace, whose compiler flags are not meant for it.
+    install.current_dir(cache_dir()?).args(["install", "--locked", "--debug"]);
+    install.args(arguments).arg("--root").arg(place);
+    run_quietly(install.env("CARGO_PROFILE_DEV_DEBUG", "false"), log)
+        .with_context(|| format!("cannot build {}", arguments[0]))
+}
+
+/// Builds Tansu, the Kafka broker of the long tests. It has 400 crates.
+///
+/// # Errors
+/// The build failed.
+pub fn tansu() -> Result<()> {
+    once(&cache_dir()?, "tansu", &TANSU.join(" "), |place, log| build(&TANSU, place, log))
 }
 
 /// The workflow linter actionlint. `None` if the machine has neither it nor a client for conda-forge.

@@ -79,6 +79,7 @@ fn run_stages(args: &Args, stages: &mut Stages) -> Result<()> {
         stages.run("mypy, eslint and tsc", script_checks::run)?;
     }
     if args.long {
+        stages.run("install Tansu", servers::tools::tansu)?;
         stages.run("fuzz/ and bench/ compile", check_other_workspaces)?;
     }
     if args.upgrade {

@@ -27,7 +27,8 @@ impl Kafka {
     /// With a topic for each of these tables. Every broker leads a partition of each.
     pub fn start(tables: &[&str]) -> Result<Kafka> {
         let cluster = MockCluster::new(BROKERS)?;
-        let mut arguments = vec![cluster.bootstrap_servers(), PARTITIONS.to_string()];
+        let mut arguments =
+            vec![cluster.bootstrap_servers(), PARTITIONS.to_string(), "{}".to_owned()];
         for topic in tables.iter().copied().map(topic) {
             cluster.create_topic(&topic, PARTITIONS, BROKERS)?;
             for partition in 0..PARTITIONS {

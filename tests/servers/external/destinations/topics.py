@@ -9,7 +9,7 @@ from kafka import KafkaConsumer, TopicPartition
 from kafka.errors import KafkaError
 from kafka.partitioner import murmur2
 
-brokers, partitions, *topics = sys.argv[1:]
+brokers, partitions, more, *topics = sys.argv[1:]
 offsets = {TopicPartition(topic, number): 0 for topic in topics for number in range(int(partitions))}
 
 
@@ -30,7 +30,7 @@ def read(consumer):
 
 
 # The client cannot negotiate a version with the mock cluster, and fails if a partition's leader is down.
-settings = {"api_version": (2, 1), "fetch_max_wait_ms": 100, "reconnect_backoff_max_ms": 500}
+settings = {"api_version": (2, 1), "fetch_max_wait_ms": 100, "reconnect_backoff_max_ms": 500} | json.loads(more)
 while True:
     try:
         with closing(KafkaConsumer(bootstrap_servers=brokers.split(","), **settings)) as consumer:
