@@ -6,11 +6,18 @@ use plimsoll_mysql_backend::feed::Masks;
 use plimsoll_node::config::{PostgresConfig, TypeOverride, UnfitValues};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio_postgres::types::{ToSql, Type};
 
 use crate::Error;
 use crate::connect::Session;
 use crate::layout::{Counter, DJANGO_MIGRATIONS, Layout, Selection};
 use crate::schema::{Context, ForeignKey, Lost, Schema, Table, TableName};
+
+/// Tables in one statement.
+const WRITTEN_TOGETHER: usize = 500;
+const DELETE: &str = "DELETE FROM plimsoll.tables WHERE ctid=ANY(ARRAY(SELECT (SELECT ctid FROM plimsoll.tables \
+                      WHERE source_database=d AND source_table=t) FROM unnest($1,$2) u(d,t)))";
+const INSERT: &str = "INSERT INTO plimsoll.tables SELECT * FROM unnest($1,$2,$3,$4,$5,$6,$7)";
 
 #[derive(Debug, Default)]
 pub struct Catalog {
@@ -144,34 +151,38 @@ impl Catalog {
             .execute(&client.own("UPDATE plimsoll.source SET state=$1"), &[&json(&state)])
             .await?;
         let changed = std::mem::take(&mut self.changed);
-        for name in &changed {
-            let delete = "DELETE FROM plimsoll.tables WHERE source_database=$1 AND source_table=$2";
-            client.execute(&client.own(delete), &[&name.database, &name.name]).await?;
-            let Some(table) = self.schema.tables.get(name) else { continue };
-            let layout = self.layouts.get(name);
-            let (schema, own) =
-                (layout.map(|layout| &layout.schema), layout.map(|layout| &layout.name));
-            let misnamed = layout.filter(|layout| !layout.is_named(&self.prefix, name));
-            let stale = table.why_stale().or(misnamed.map(|_| "it still has its old name"));
-            let (stale, layout) = (stale.map(|why| why.replace('\0', "")), layout.map(json));
-            let insert = "INSERT INTO plimsoll.tables VALUES ($1,$2,$3,$4,$5,$6,$7)";
-            client
-                .execute(
-                    &client.own(insert),
-                    &[
-                        &name.database,
-                        &name.name,
-                        &schema,
-                        &own,
-                        &stale,
-                        &self.stored_definition(table),
-                        &layout,
-                    ],
-                )
-                .await?;
+        for names in Vec::from_iter(&changed).chunks(WRITTEN_TOGETHER) {
+            self.write_tables(client, names).await?;
         }
         self.is_changed = false;
         Ok(changed)
+    }
+
+    async fn write_tables(&self, client: &Session, names: &[&TableName]) -> Result<(), Error> {
+        let (databases, tables): (Vec<&str>, Vec<&str>) =
+            names.iter().map(|name| (&*name.database, &*name.name)).unzip();
+        let delete = client.own(DELETE);
+        client
+            .query_typed(&delete, &[(&databases, Type::TEXT_ARRAY), (&tables, Type::TEXT_ARRAY)])
+            .await?;
+        let mut columns: [Vec<Option<String>>; 7] = Default::default();
+        for table in names.iter().filter_map(|name| self.schema.tables.get(name)) {
+            let (name, layout) = (&table.name, self.layouts.get(&table.name));
+            let misnamed = layout.filter(|layout| !layout.is_named(&self.prefix, name));
+            let stale = table.why_stale().or(misnamed.map(|_| "it still has its old name"));
+            let row = [
+                Some(name.database.clone()),
+                Some(name.name.clone()),
+                layout.map(|layout| layout.schema.clone()),
+                layout.map(|layout| layout.name.clone()),
+                stale.map(|why| why.replace('\0', "")),
+                Some(self.stored_definition(table)),
+                layout.map(json),
+            ];
+            columns.iter_mut().zip(row).for_each(|(column, value)| column.push(value));
+        }
+        let arrays = columns.each_ref().map(|it| (it as &(dyn ToSql + Sync), Type::TEXT_ARRAY));
+        Ok(client.query_typed(&client.own(INSERT), &arrays).await.map(drop)?)
     }
 
     /// A table's definition and layout, if its rows are up to date.
