@@ -60,6 +60,15 @@ pub(super) async fn run(client: &Client, moves: &[Move]) -> Result<(), Error> {
             |error| Error::from(error).during(format_args!("change table {}", table.quoted()));
         client.batch_execute(&sql).await.map_err(failed)
     };
+    // The end of a first copy, for each table.
+    if let [Move { from: Some(old), to: Some(new), steps }] = moves
+        && old.schema == new.schema
+        && old.name != new.name
+        && steps.sql.is_empty()
+    {
+        return run(new, format!("ALTER TABLE {} RENAME TO {}", old.quoted(), quoted(&new.name)))
+            .await;
+    }
     let moving = || moves.iter().filter(|one| one.changes_name());
     let successor = |old: &Layout| {
         moving().filter_map(|one| one.to.as_ref()).find(|new| new.quoted() == old.quoted())

@@ -1,18 +1,19 @@
 //! Loads the tables of a round under other names, and applies the log to them. It runs beside the applier.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::try_join;
 use plimsoll_mysql_backend::feed::snapshot::export::{self, Export};
 use plimsoll_mysql_backend::seed::{Download, Rows};
 use plimsoll_node::config::PostgresConfig;
 use plimsoll_node::explain::{Code, Coded};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
-use tokio_postgres::error::SqlState;
 use wal::Lsn;
 
 use super::choice::{Choice, Wanted};
+use super::indexes::{self, Queue};
 use super::rows::Load;
 use super::snapshot::{Donor, Snapshot};
 use crate::Error;
@@ -104,7 +105,7 @@ impl Job {
             download
                 .choose(&export::Choice { tables, max_rate: origin.max_rate, from: None })
                 .await?;
-            Box::pin(staged.load(download, &export, whole)).await?;
+            Box::pin(staged.load(download, (&export, whole), &config)).await?;
         }
         staged.progress.phase("finishing");
         staged.apply_through(settled).await?;
@@ -118,36 +119,41 @@ impl Staged {
     async fn load(
         &mut self,
         mut download: Download,
-        export: &Export,
-        wanted: &[Wanted],
+        (export, wanted): (&Export, &[Wanted]),
+        config: &PostgresConfig,
     ) -> Result<(), Error> {
-        let mut loaded = BTreeMap::new();
-        let is_whole = match self.receive(&mut download, (export, wanted), &mut loaded).await {
-            Ok(is_whole) => is_whole,
-            Err(error @ Error::Copy(_)) => {
-                self.failure = Some(error);
-                false
-            }
-            Err(error) => return Err(error),
-        };
-        self.goes_on |= !is_whole;
-        let mut verdicts = std::mem::take(&mut download.verdicts);
-        drop(download);
-        self.progress.phase("indexing");
-        for (number, one) in wanted.iter().enumerate() {
-            let (layout, verdict) =
-                (loaded.remove(&number), verdicts.remove(&number).or(is_whole.then_some(Ok(()))));
-            let outcome = match (&layout, verdict) {
-                (_, Some(Err(why))) => Some(Err(why)),
-                (Some(layout), Some(Ok(()))) => Some(self.index(&one.name, layout).await?),
-                _ => None,
+        let (loaded, queue) = mpsc::channel(wanted.len());
+        let queue = Queue::new(queue);
+        let own = async {
+            let is_whole = match self.receive(&mut download, (export, wanted), loaded).await {
+                Ok(is_whole) => is_whole,
+                Err(error @ Error::Copy(_)) => {
+                    self.failure = Some(error);
+                    false
+                }
+                Err(error) => return Err(error),
             };
-            // The end of the round drops the others.
-            if let (Some(layout), Some(Ok(()))) = (layout, &outcome) {
-                self.replica.catalog.layouts.insert(one.name.clone(), layout);
-            }
-            if let Some(Err(why)) = outcome {
-                self.attempts.entry(one.name.clone()).or_default().1 = Some(why);
+            let verdicts = std::mem::take(&mut download.verdicts);
+            drop(download);
+            self.progress.phase("indexing");
+            Ok((is_whole, verdicts, indexes::work(&self.replica.session, &queue, wanted).await?))
+        };
+        let beside = indexes::help(config, &queue, wanted);
+        let ((is_whole, mut verdicts, mut indexed), more) =
+            try_join(Box::pin(own), Box::pin(beside)).await?;
+        indexed.extend(more);
+        self.goes_on |= !is_whole;
+        for (number, one) in wanted.iter().enumerate() {
+            match (verdicts.remove(&number).or(is_whole.then_some(Ok(()))), indexed.remove(&number))
+            {
+                (Some(Ok(())), Some(Ok(layout))) => {
+                    self.replica.catalog.layouts.insert(one.name.clone(), layout);
+                }
+                (Some(Err(why)), _) | (Some(Ok(())), Some(Err(why))) => {
+                    self.attempts.entry(one.name.clone()).or_default().1 = Some(why);
+                }
+                // The end of the round drops the tables that are not kept.
+                _ => {}
             }
         }
         self.replica.catalog_changed();
@@ -159,9 +165,9 @@ impl Staged {
         &mut self,
         download: &mut Download,
         (export, wanted): (&Export, &[Wanted]),
-        loaded: &mut BTreeMap<usize, Layout>,
+        queue: mpsc::Sender<(usize, Layout)>,
     ) -> Result<bool, Error> {
-        let mut next = download.next().await?;
+        let (mut next, mut loaded) = (download.next().await?, BTreeSet::new());
         while let Some(mut rows) = next {
             let (number, started) = (rows.table, Instant::now());
             let one = wanted
@@ -176,7 +182,9 @@ impl Staged {
             self.attempts.insert(one.name.clone(), (started.elapsed(), None));
             next = match received {
                 Ok(Received::All) => {
-                    loaded.insert(number, layout);
+                    loaded.insert(number);
+                    // It has room for all, and outlives this call.
+                    drop(queue.send((number, layout)).await);
                     download.next().await?
                 }
                 Ok(Received::Part(next)) => next,
@@ -191,7 +199,7 @@ impl Staged {
             };
         }
         let is_accounted = |(number, one): (usize, &Wanted)| {
-            loaded.contains_key(&number)
+            loaded.contains(&number)
                 || download.verdicts.get(&number).is_some_and(Result::is_err)
                 || self.attempts.get(&one.name).is_some_and(|(_, why)| why.is_some())
         };
@@ -252,33 +260,6 @@ impl Staged {
                 other => return Ok(Received::Part(other)),
             }
         }
-    }
-
-    /// The inner error is the table's own.
-    pub async fn index(
-        &self,
-        name: &TableName,
-        layout: &Layout,
-    ) -> Result<Result<(), Coded>, Error> {
-        let indexes = layout.indexes.iter().map(|index| layout.create_index(index));
-        // Autovacuum may hold the new table for a second.
-        let patience = ["SET LOCAL lock_timeout=0".to_owned()];
-        let steps: Vec<String> = patience
-            .into_iter()
-            .chain(indexes)
-            .chain([format!("ANALYZE {}", layout.quoted())])
-            .collect();
-        let error =
-            match self.replica.session.batch_execute(&steps.join(";")).await.map_err(Error::from) {
-                Ok(()) => return Ok(Ok(())),
-                Err(Error::Server { text, state })
-                    if state == SqlState::UNIQUE_VIOLATION.code() =>
-                {
-                    Error::same_key(name, &format!(": {text}"))
-                }
-                Err(error) => error.during(format_args!("index table {name}")),
-            };
-        its_own(error).map(Err)
     }
 
     /// Applies the log up to `last`, which is visible.

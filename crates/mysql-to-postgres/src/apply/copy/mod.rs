@@ -1,12 +1,14 @@
 //! Copies the stale tables from a snapshot of the source, while the applier goes on with the others.
 //!
-//! A round opens a `snapshot`, makes a `choice` of tables, and does their `load` under other names in a second session.
-//! That session then applies the log to them, and follows the snapshot's definitions too. When it is at the applier's
+//! A round opens a `snapshot`, makes a `choice` of tables, and does their `load` under other names in a second session,
+//! and their `indexes` in a third.
+//! The second then applies the log to them, and follows the snapshot's definitions too. When it is at the applier's
 //! record, `apply::swap` gives the applier the definitions and the tables. A table that fails has a `setback`, and the
 //! others are kept. One that keeps changing is then loaded in `ranges`, from several snapshots. The initial copy is the
 //! case in which all tables are stale.
 
 pub(super) mod choice;
+mod indexes;
 pub(super) mod load;
 mod ranges;
 mod rows;

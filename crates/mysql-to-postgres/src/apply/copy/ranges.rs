@@ -142,7 +142,7 @@ impl Staged {
         if let Err(error) = self.create(wanted, &layout).await {
             return its_own(error.during(format_args!("copy table {name}"))).map(Err);
         }
-        if let Err(why) = self.index(name, &layout).await? {
+        if let Err(why) = super::indexes::create(&self.replica.session, name, &layout).await? {
             return Ok(Err(why));
         }
         let partial = Partial { table: layout.name.clone(), cursor: Cursor::default() };
