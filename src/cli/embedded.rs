@@ -52,8 +52,8 @@ pub(super) struct Options {
     #[arg(long, value_name = "FILE", requires = "source")]
     pub password_file: Option<PathBuf>,
     /// Directory for the log and the position, from which the command resumes. Default: one for each
-    /// URL, in ~/.local/state/plimsoll.
-    #[arg(long, value_name = "DIR", requires = "source")]
+    /// URL, in ~/.local/state/plimsoll. For `tail` in a cluster, it has only the cascade index.
+    #[arg(long, value_name = "DIR")]
     pub state_dir: Option<PathBuf>,
     /// Serve the lag and lasting errors at /metrics, for Prometheus, and a health check at /healthz. They
     /// need no token.

@@ -104,7 +104,7 @@ impl Token {
 }
 
 /// A token of any cluster.
-pub(crate) struct Fields {
+pub struct Fields {
     /// The hash of its id.
     pub cluster: [u8; 4],
     pub epoch: Epoch,

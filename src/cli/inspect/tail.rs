@@ -7,6 +7,7 @@
 
 mod acknowledger;
 mod agents;
+mod cascades;
 mod cluster_threads;
 mod debezium;
 mod delivery;
@@ -25,6 +26,7 @@ mod printer;
 mod script;
 mod sink;
 mod source;
+mod stale;
 mod stdout;
 mod trailing;
 mod undelivered;
@@ -72,6 +74,9 @@ pub struct Args {
     /// The highest LSN of any line that is flushed.
     #[arg(skip)]
     flushed: Arc<AtomicU64>,
+    /// Says that the feed has started, once the cascade index is read. Earlier changes are left out.
+    #[arg(skip)]
+    greeting: Option<String>,
     /// Merge the feeds of these clusters in timestamp order: configuration files or coordinator HTTP
     /// addresses, separated by commas. Each line gets `cluster`. A line with the op `resolved` marks
     /// a consistent point, and has the --from that resumes there.
@@ -160,7 +165,10 @@ struct Content {
     /// For Debezium's format.
     #[arg(skip)]
     describe_tables: bool,
-    /// With --to: what the position belongs to.
+    /// For the cascade index.
+    #[arg(skip)]
+    describe_cascades: bool,
+    /// With --to or --format debezium: what the position belongs to.
     #[arg(skip)]
     destination: Option<String>,
     /// What the filters say of columns, from [`crate::feed::Masks::text`].
@@ -190,6 +198,7 @@ impl Content {
             ("column_types", self.column_types),
             ("describe_ddl", self.describe_ddl),
             ("describe_tables", self.describe_tables),
+            ("describe_cascades", self.describe_cascades),
             ("topics", self.topics),
             ("report_statements", self.report_statements),
         ];
@@ -237,6 +246,8 @@ fn for_debezium(args: &mut Args) -> anyhow::Result<()> {
         ));
     }
     args.content.describe_tables = true;
+    // No message takes a row back, so a snapshot must resume as for a destination (I33).
+    args.content.destination = Some("--format debezium without --to".to_owned());
     Ok(())
 }
 
@@ -246,6 +257,11 @@ fn open_destination(args: &mut Args) -> anyhow::Result<Option<Destination>> {
     let Some(target) = args.destination.target(prefix)? else { return Ok(None) };
     if matches!(args.format, Format::Sql) {
         return Err(usage("--to is for --format json or debezium"));
+    }
+    if target.is_kafka() && args.content.report_statements {
+        return Err(usage(
+            "--to kafka:// does not take --report-statements: the topics would miss those rows",
+        ));
     }
     if args.source.is_none() && args.consumer.is_none() {
         return Err(usage(

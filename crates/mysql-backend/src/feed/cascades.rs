@@ -2,7 +2,7 @@
 //!
 //! MySQL 9.6 and later log those rows, and say so with a flag. MariaDB and older MySQL do not.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io::{self, Write};
 use std::sync::Arc;
 
@@ -161,6 +161,25 @@ impl Cascades {
             lines.push(Cascade::new(key, reach, old, new));
         }
         lines
+    }
+
+    /// The selected tables that these keys can change without a line, and why.
+    pub fn missed(mut self, all: &[CascadingKey]) -> BTreeMap<TableName, &'static str> {
+        let keys: Vec<_> = self.keys.insert(by_parent(all)).values().flatten().cloned().collect();
+        let mut missed = BTreeMap::new();
+        for (key, is_update) in keys.iter().flat_map(|key| [(key, false), (key, true)]) {
+            if key.action(is_update) == Action::Restrict {
+                continue;
+            }
+            let reach = self.follow(key, is_update);
+            let why = "its cascades go through a table or column that the filters leave out";
+            missed.extend(reach.missed.into_iter().map(|table| (table, why)));
+            if key.has_versioned_parent || reach.has_history {
+                let why = "a system-versioned table takes part in its cascades";
+                missed.extend(reach.changed.into_iter().map(|table| (table, why)));
+            }
+        }
+        missed
     }
 
     /// The warning for a change that may cascade by keys that are not known. It is given once.

@@ -39,10 +39,23 @@ impl<'a> Known<'a> {
             Some((name, kind.unwrap_or_else(|| UNKNOWN.to_owned())))
         };
         Definition {
-            flavor: if self.mariadb { "mariadb" } else { "mysql" },
+            flavor: self.flavor(),
             columns: types.filter_map(column).collect(),
             key: self.key(table),
         }
+    }
+
+    /// The same from the declaration alone. `types` has each name and SQL type.
+    pub fn describe_declared(self, types: &'a [(String, String)]) -> Definition<'a> {
+        let exact = types.iter().map(|(name, kind)| {
+            (&**name, self.exact_type(name, kind, None).unwrap_or_else(|| UNKNOWN.to_owned()))
+        });
+        let key = self.declared.map(declared_key);
+        Definition { flavor: self.flavor(), columns: exact.collect(), key }
+    }
+
+    fn flavor(self) -> &'static str {
+        if self.mariadb { "mariadb" } else { "mysql" }
     }
 
     fn column(self, name: &str) -> Option<&'a schema::Column> {
@@ -82,12 +95,18 @@ impl<'a> Known<'a> {
                 .map(|at| Some(table.columns.get(*at)?.name.as_str()))
                 .collect();
         }
-        let indexes = &self.declared.filter(|it| !it.doubts(Doubt::Keys))?.indexes;
-        let part = |name: &String| Some(self.column(name).filter(|it| !it.nullable)?.name.as_str());
-        let parts = |index: &Index| index.columns.iter().map(part).collect::<Option<Vec<_>>>();
-        let mut unique = indexes.iter().filter(|index| index.kind == IndexKind::Unique);
-        Some(unique.find_map(parts).unwrap_or_default())
+        self.declared.filter(|it| !it.doubts(Doubt::Keys)).map(declared_key)
     }
+}
+
+/// The primary key, or else the first unique index without NULL. Empty without either.
+pub(super) fn declared_key(table: &schema::Table) -> Vec<&str> {
+    let part = |name: &String| {
+        Some(table.columns.get(table.position(name)?).filter(|it| !it.nullable)?.name.as_str())
+    };
+    let parts = |index: &Index| index.columns.iter().map(part).collect::<Option<Vec<_>>>();
+    let first = |kind| table.indexes.iter().filter(|index| index.kind == kind).find_map(parts);
+    first(IndexKind::Primary).or_else(|| first(IndexKind::Unique)).unwrap_or_default()
 }
 
 /// The field `unlogged`: the selected tables that lose, gain or change rows by this DDL. `named` are its tables as the

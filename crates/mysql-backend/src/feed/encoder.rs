@@ -12,10 +12,11 @@ use plimsoll_mysql::changes::{
 use plimsoll_mysql::server::Flavor;
 use plimsoll_node::token::Token;
 use serde::Serialize;
-use wal::{Lsn, TransactionClass};
+use wal::{ClusterId, Lsn, Timestamp, TransactionClass};
 
 use super::cascades::{Cascade, Cascades};
 use super::catch_up::CatchUp;
+use super::children::{self, Children};
 use super::generated::Generated;
 use super::monitor::Monitor;
 use super::shaping::{NO_SERVER, Shaping};
@@ -45,6 +46,7 @@ pub struct Encoder {
     pub(super) definitions: Arc<Definitions>,
     pub(super) shaping: Shaping,
     pub(super) cascades: Cascades,
+    children: Children,
     numbered: numbered::Numbered,
     generated: Generated,
     decoded: TableCache,
@@ -66,6 +68,9 @@ enum Item {
 struct Current {
     envelope: Envelope,
     opening: Opening,
+    token: Token,
+    /// The number of its DDL statements so far.
+    statements: u32,
     class: TransactionClass,
     dialect: Dialect,
     count: u64,
@@ -73,6 +78,13 @@ struct Current {
     held: Option<(Item, u64)>,
     /// It sends progress lines until the first line of a long read.
     reading_back: Option<Monitor>,
+}
+
+impl Current {
+    fn place(&self) -> (Option<Lsn>, children::Step, Option<Timestamp>) {
+        let step = children::Step::Record(self.statements);
+        (Some(self.envelope.lsn), step, Some(self.token.timestamp))
+    }
 }
 
 #[derive(Serialize)]
@@ -98,6 +110,7 @@ impl Encoder {
         Encoder {
             cascades: Cascades::new(tables.clone(), shape.masks.all(), sql),
             shaping: Shaping::new(shape, Arc::clone(&definitions)),
+            children: Children::default(),
             numbered: numbered::Numbered::default(),
             generated: Generated::default(),
             decoded: TableCache::default(),
@@ -163,6 +176,8 @@ impl Encoder {
         let mut current = Current {
             envelope,
             opening,
+            token,
+            statements: 0,
             class: one.class,
             dialect,
             count: 0,
@@ -208,6 +223,23 @@ impl Encoder {
         })
     }
 
+    /// Writes a `foreign_keys` line, if the reader has asked for them and lacks this one. `ddl` was just followed.
+    pub(super) fn describe_cascades(
+        &mut self,
+        cluster: ClusterId,
+        place: (Option<Lsn>, children::Step, Option<Timestamp>),
+        ddl: Option<&Ddl>,
+        out: &mut Out<'_>,
+    ) -> io::Result<()> {
+        let (tables, shape, catch_up) = (&self.tables, &self.shaping.shape, self.catch_up.as_ref());
+        if !shape.describe_cascades {
+            return Ok(());
+        }
+        let feed = children::Feed { tables, shape, definitions: &self.definitions, catch_up };
+        ddl.into_iter().for_each(|ddl| self.children.follow(ddl, &feed));
+        out.aside(&self.children.line(&feed, cluster, place))
+    }
+
     /// Drops what was derived from the definitions.
     fn forget(&mut self) {
         (self.decoded, self.generation) = (TableCache::default(), self.definitions.generation());
@@ -225,6 +257,7 @@ impl Encoder {
     ) -> Result<(), Error> {
         if self.generation != self.definitions.generation() {
             self.forget();
+            self.describe_cascades(current.token.cluster, current.place(), None, out)?;
         }
         let changes =
             changes.report_statements(true).with_declared_columns(self.definitions.clone());
@@ -276,6 +309,7 @@ impl Encoder {
             cascades.iter_mut().for_each(|cascade| cascade.convert(&shape));
         }
         if self.tables.wants(&row.table) {
+            self.children.wrote(&row.table, &self.definitions);
             let row = match &self.catch_up {
                 Some(catch_up) => {
                     catch_up.row(row).map_err(|why| line::undecodable(&current.envelope, why))?
@@ -298,8 +332,9 @@ impl Encoder {
         out: &mut Out<'_>,
     ) -> Result<(), Error> {
         let Change::Statement { database, text, event } = &change else { return Ok(()) };
-        let Shape { describe_tables, topics, .. } = self.shaping.shape;
-        let existing = (describe_tables || topics)
+        let Shape { describe_tables, topics, describe_cascades, .. } = self.shaping.shape;
+        // It also loads the definitions from before the statement.
+        let existing = (describe_tables || topics || describe_cascades)
             .then(|| self.definitions.existing(&Ddl::of(database, text, event)));
         let rewrite = self.definitions.follow(&change);
         self.forget();
@@ -322,7 +357,7 @@ impl Encoder {
                     || !current.dialect.mariadb && may_precede_rows(text, event);
                 self.shaping.exposure.check_ddl(&ddl, has_rows, &self.tables, lsn)?;
                 self.warnings.extend(ddl_warnings::of(&ddl, lsn, &self.tables));
-                if let Some(existing) = existing {
+                if let Some(existing) = existing.filter(|_| describe_tables || topics) {
                     // A topic would keep the messages with the old keys.
                     ddl.changes_rows |=
                         if describe_tables { rewrite.keys } else { rewrite.json_keys };
@@ -335,6 +370,8 @@ impl Encoder {
                     ));
                 }
             }
+            current.statements += 1;
+            self.describe_cascades(current.token.cluster, current.place(), Some(&ddl), out)?;
         }
         if is_wanted { self.add(Item::Change(change), current, out) } else { Ok(()) }
     }

@@ -23,9 +23,12 @@
 pub mod binlog_start;
 mod cascades;
 mod catch_up;
+pub mod children;
 mod committed;
+pub mod comparison;
 mod cursor;
 mod ddl_warnings;
+mod declared;
 mod definitions;
 mod described;
 mod encoder;

@@ -50,6 +50,12 @@ impl<'a> Out<'a> {
         self.end_line()
     }
 
+    /// Sends a whole line that takes no warnings, and does not count as one.
+    pub(super) fn aside(&mut self, line: &[u8]) -> io::Result<()> {
+        self.lines.extend_from_slice(line);
+        if line.is_empty() { Ok(()) } else { self.flush() }
+    }
+
     /// Closes the object that has been written. `plimsoll tail` does not parse a split line, so that gets no warnings.
     pub(super) fn end_line(&mut self) -> io::Result<()> {
         if !std::mem::take(&mut self.is_split) && self.has_warnings() {

@@ -11,6 +11,7 @@ use serde::{Serialize, Serializer};
 use super::described::Known;
 use super::sql::uuid;
 use super::{HashKey, Mask, Masks};
+use crate::schema::{Column, Kind};
 
 /// A consumer's output options.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,6 +31,8 @@ pub struct Shape {
     /// The feed ends before DDL after which a table cannot have a Kafka topic. DDL has `unlogged`, also if it changes
     /// a key.
     pub topics: bool,
+    /// The feed has `foreign_keys` lines.
+    pub describe_cascades: bool,
 }
 
 type ToText = fn(&[u8]) -> Option<String>;
@@ -66,6 +69,25 @@ impl<T: Serialize> Serialize for Fields<T> {
 }
 
 impl Shape {
+    /// What a row has for the value that DDL has given a new column. `None` if that is not certain.
+    pub(super) fn filled(
+        &self,
+        column: &Column,
+        value: &Value,
+        mask: Option<Mask<'_>>,
+    ) -> Option<Value> {
+        let is_converted = match column.kind {
+            Kind::Uuid | Kind::Inet4 | Kind::Inet6 => self.convert_types,
+            Kind::Text { .. } | Kind::Enum(_) | Kind::Set(_) => !self.convert_charsets,
+            _ => false,
+        };
+        let value = Some(value).filter(|value| !is_converted || **value == Value::Null)?;
+        match mask {
+            Some(Mask::Hashed(key)) => key.hash(value),
+            _ => Some(value.clone()),
+        }
+    }
+
     /// `types` has each column's SQL type, or is empty if they are unknown.
     pub(super) fn of(
         &self,

@@ -19,6 +19,7 @@ const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(60);
 /// Dropping it makes a last attempt.
 pub(super) struct Acknowledger {
     owed: Arc<Mutex<Option<String>>>,
+    stored: Arc<Mutex<Option<String>>>,
     /// Until when the last attempt is repeated.
     insists: Arc<OnceLock<Instant>>,
     running: Option<(SyncSender<()>, JoinHandle<io::Result<()>>)>,
@@ -32,11 +33,19 @@ impl Acknowledger {
         label: String,
     ) -> io::Result<Acknowledger> {
         let (owed, (wake, woken)) = (Arc::default(), sync_channel(1));
-        let worker = Worker { agents, consumer, label, owed: Arc::clone(&owed), failures: 0 };
+        let stored = Arc::default();
+        let worker = Worker {
+            agents,
+            consumer,
+            label,
+            owed: Arc::clone(&owed),
+            stored: Arc::clone(&stored),
+            failures: 0,
+        };
         let insists = Arc::<OnceLock<Instant>>::default();
         let deadline = Arc::clone(&insists);
         let thread = std::thread::Builder::new().spawn(move || worker.run(&woken, &deadline))?;
-        Ok(Acknowledger { owed, insists, running: Some((wake, thread)) })
+        Ok(Acknowledger { owed, stored, insists, running: Some((wake, thread)) })
     }
 
     /// Reports that the consumer runs, and has the lines up to `token`.
@@ -56,6 +65,11 @@ impl Acknowledger {
             }
             None => Ok(()),
         }
+    }
+
+    /// The newest position that is stored, once.
+    pub fn take_stored(&self) -> Option<String> {
+        self.stored.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     /// As [`Acknowledger::report`], and waits until the last position is stored.
@@ -86,6 +100,7 @@ struct Worker {
     consumer: ConsumerName,
     label: String,
     owed: Arc<Mutex<Option<String>>>,
+    stored: Arc<Mutex<Option<String>>>,
     /// In a row.
     failures: usize,
 }
@@ -104,7 +119,9 @@ impl Worker {
             if unstored.is_some() || sent_at.elapsed() >= KEEP_ALIVE_EVERY {
                 sent_at = Instant::now();
                 let is_stored = self.send(unstored.as_deref());
-                unstored.take_if(|_| is_stored);
+                if let Some(token) = unstored.take_if(|_| is_stored) {
+                    *self.stored.lock().unwrap_or_else(PoisonError::into_inner) = Some(token);
+                }
             }
             if woken == Err(RecvTimeoutError::Disconnected) {
                 let Some(deadline) = unstored.as_ref().and(deadline.get()) else { return Ok(()) };

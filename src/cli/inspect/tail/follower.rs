@@ -159,7 +159,7 @@ impl<S: Sink> Tail<S> {
             acknowledger.report(self.args.from.clone().filter(|from| is_token(from)))?;
         }
         // Only a connection can break within a line.
-        let in_parts = matches!(agent, Agent::Own(_)) && self.sink.takes_parts();
+        let in_parts = matches!(agent, Agent::Own(_));
         let mut unfinished = Unfinished::Held(Vec::new());
         for chunk in chunks {
             let chunk = match chunk {
@@ -216,6 +216,7 @@ impl<S: Sink> Tail<S> {
             let (part, is_end) = (&chunk[start..end.unwrap_or(chunk.len())], end.is_some());
             if in_parts
                 && !is_end
+                && self.sink.takes_parts()
                 && matches!(unfinished, Unfinished::Held(held) if held.is_empty())
             {
                 *unfinished = Unfinished::Written(chunk.slice(start..));
@@ -287,6 +288,9 @@ impl<S: Sink> Tail<S> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
+        if let Some(token) = self.acknowledger.as_ref().and_then(Acknowledger::take_stored) {
+            self.sink.stored(&token);
+        }
         let delivered = self.sink.flush()?;
         if self.sink.backlog() == Backlog::None {
             self.args.flushed.store(self.reached.unwrap_or(0), Ordering::Relaxed);
@@ -383,7 +387,7 @@ impl<S: Sink> Tail<S> {
 }
 
 /// Percent-encodes a query value. Table names may need it; tokens and consumer names do not.
-fn encoded(text: &str) -> String {
+pub(super) fn encoded(text: &str) -> String {
     const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
         .remove(b'-')
         .remove(b'_')

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use super::debezium::{self, Encoder};
 use super::head::Head;
 use super::message::Message;
+use super::stale::Guard;
 
 /// How each line begins.
 pub(super) const START: &[u8] = b"{\"topic\":\"";
@@ -31,7 +32,8 @@ impl MessageLines {
         line: &[u8],
         out: &mut impl Write,
     ) -> io::Result<usize> {
-        if let Err(refused) = self.encoder.encode(line, &mut self.messages) {
+        let checked = Guard::default().check(head, line);
+        if let Err(refused) = checked.and_then(|_| self.encoder.encode(line, &mut self.messages)) {
             out.flush()?;
             return Err(io::Error::other(refused));
         }

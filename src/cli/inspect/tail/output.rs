@@ -3,7 +3,7 @@
 use super::agents::Agent;
 use super::destination::Destination;
 use super::printer::Printer;
-use super::{Args, follower};
+use super::{Args, cascades};
 use crate::explain::{Code, Coded};
 
 /// Their messages advise `--snapshot-tables`, which skips no change for a destination.
@@ -15,14 +15,14 @@ pub(super) enum Output {
 }
 
 impl Output {
-    /// As [`follower::run`].
+    /// As [`cascades::run`].
     pub fn follow(self, agents: Vec<Agent>, args: Args) -> anyhow::Result<()> {
-        match self {
-            Output::Printer(sink) => follower::run(agents, args, *sink, String::new()),
-            Output::Destination(sink) => {
-                follower::run(agents, args, *sink, String::new()).map_err(with_advice)
-            }
-        }
+        let skips_nothing = args.content.destination.is_some();
+        let ended = match self {
+            Output::Printer(sink) => cascades::run(agents, args, *sink),
+            Output::Destination(sink) => cascades::run(agents, args, *sink),
+        };
+        if skips_nothing { ended.map_err(with_advice) } else { ended }
     }
 }
 
@@ -30,7 +30,7 @@ fn with_advice(mut error: anyhow::Error) -> anyhow::Error {
     if let Some(Coded { text, .. }) =
         error.downcast_mut().filter(|it: &&mut Coded| OF_ROWS.contains(&it.code))
     {
-        *text += ". With --to, first run without that table (--tables, --change-filters) until the feed has caught up, \
+        *text += ". With --to or --format debezium, first run without that table (--tables, --change-filters) until the feed has caught up, \
                   and only then add it with --snapshot-tables";
     }
     error

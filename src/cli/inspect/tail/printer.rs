@@ -88,7 +88,8 @@ impl Sink for Printer {
     }
 
     fn write(&mut self, head: &Head<'_>, line: &[u8]) -> io::Result<()> {
-        if head.snapshot && head.op == Some("snapshot_start") {
+        // Another snapshot would not delete the rows of this one at the consumers of messages.
+        if head.snapshot && head.op == Some("snapshot_start") && self.messages.is_none() {
             self.out.get_ref().undelivered.iter().for_each(Undelivered::snapshot_starts);
         }
         let op = head.op.filter(|_| head.snapshot && !head.token.is_some_and(is_checkpoint));

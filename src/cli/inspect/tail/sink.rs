@@ -47,6 +47,9 @@ pub(super) trait Sink {
         self.flush()
     }
 
+    /// The coordinator has this position, so no feed starts before it again.
+    fn stored(&mut self, _token: &str) {}
+
     /// Whether it has handed on all lines, although `flush` has not returned their position. Their reader may still lose them.
     fn trails(&self) -> bool {
         false

@@ -14,7 +14,7 @@ use super::agents::Agent;
 use super::destination::Destination;
 use super::full_disk::FullDisk;
 use super::script::Script;
-use super::{Args, WITHIN, from, stdout};
+use super::{Args, WITHIN, cascades, from, stdout};
 use crate::cli::embedded::{Embedded, final_alarm};
 use crate::client::agents::Agents;
 use crate::client::api::CoordinatorAddress;
@@ -86,6 +86,16 @@ fn choose_start(args: &mut Args, is_sql: bool) -> anyhow::Result<bool> {
     Ok(starts_now)
 }
 
+/// Prints the greeting, unless a first run must read its cascade index before it starts with the next change.
+fn in_directory(mut args: Args, path: &Path, greeting: String, is_first: bool) -> Args {
+    args.embedded.state_dir = Some(path.to_owned());
+    match is_first && cascades::is_strict(&args) {
+        true => args.greeting = Some(greeting),
+        false => note(greeting),
+    }
+    args
+}
+
 /// `open_at`: when standard output was last seen open.
 fn check_output(open_at: &mut Instant) -> std::io::Result<()> {
     match stdout::check_open() {
@@ -144,13 +154,9 @@ pub(super) fn run(
         if let Some(feeds) = cluster.feeds.get().cloned()
             && let Some((output, args)) = feed.take_if(|_| is_ready)
         {
-            note(format!(
-                "{verb} {}; the state is in {}",
-                source.description,
-                cluster.state.path.display()
-            ));
-            let end = cluster.end.clone();
-            let path = cluster.state.path.clone();
+            let (end, path) = (cluster.end.clone(), cluster.state.path.clone());
+            let text = format!("{verb} {}; the state is in {}", source.description, path.display());
+            let args = in_directory(args, &path, text, starts_now && !has_log);
             let follow = move || {
                 let ended = output.follow(vec![Agent::Own(Box::new(feeds))], args);
                 end.send(ended.map_err(|error| with_state_dir(error, &path)))

@@ -79,6 +79,7 @@ fn change_feed(api: &mut Routes<Engine>) {
             ("column_types", "In JSON: add the columns' SQL types to each row."),
             ("describe_ddl", "In JSON: add its kind and tables to each DDL."),
             ("describe_tables", "In JSON: add its table's exact definition to each row, and to DDL the tables whose rows it changes."),
+            ("describe_cascades", "In JSON: add the lines from which `plimsoll tail` keeps its cascade index."),
             ("progress_interval", "How soon a progress line follows records without changes, from `10ms`. Default: `5s`."),
             ("xa", "In JSON: add a line for each step of an XA branch, and first for those that are prepared at the start."),
             ("format", "Default: `json`."),

@@ -158,6 +158,33 @@ impl Definitions {
         self.with(Lookup::take_stopped).unwrap_or_default()
     }
 
+    /// What the DDL that was just followed has done. `None` if that is not known.
+    pub(super) fn take_changes(&self) -> Option<Vec<schema::Change>> {
+        self.with(|lookup| lookup.tracked().changes.take())?
+    }
+
+    /// The followed definition, unless its columns are in doubt.
+    pub(super) fn as_followed(&self, name: &schema::TableName) -> Option<schema::Table> {
+        self.with(|lookup| lookup.tracked().table(name))?
+    }
+
+    /// The definition at the position, with certain keys. If possible, the collations of `columns` are known.
+    pub(super) fn with_collations(
+        &self,
+        name: &schema::TableName,
+        columns: &[&String],
+    ) -> Option<schema::Table> {
+        let is_certain = |table: &schema::Table| !table.doubts(Doubt::Keys);
+        let has_all = |table: &schema::Table| {
+            let mut own = columns.iter().filter_map(|it| table.columns.get(table.position(it)?));
+            own.all(|it| it.collation.is_some() || !matches!(it.kind, Kind::Text { .. }))
+        };
+        self.with(|lookup| {
+            let best = lookup.table(name, |table| is_certain(table) && has_all(table));
+            best.or_else(|| lookup.table(name, is_certain))
+        })?
+    }
+
     /// The followed definitions of the tables whose names `has_name` accepts, unless their columns are in doubt.
     pub(super) fn followed(
         &self,

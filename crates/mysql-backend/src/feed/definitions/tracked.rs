@@ -52,6 +52,8 @@ pub struct Tracked {
     pub(super) is_inherited: bool,
     /// The tables whose cascades cannot be known after the last statement, and why.
     pub(super) stopped: Vec<(TableName, String)>,
+    /// What the last statement has done. `None` if it was not followed.
+    pub(super) changes: Option<Vec<schema::Change>>,
 }
 
 /// What a statement may have done to existing rows.
@@ -172,6 +174,7 @@ impl Tracked {
             unparsed: BTreeMap::new(),
             unknown_keys: BTreeSet::new(),
             stopped: Vec::new(),
+            changes: None,
             at,
             read_until: None,
             has_doubts: false,
@@ -251,6 +254,7 @@ impl Tracked {
         event: &Event,
     ) -> Rewrite {
         self.stopped.clear();
+        self.changes = None;
         if lsn <= self.at {
             return Rewrite::default();
         }
@@ -272,7 +276,7 @@ impl Tracked {
         let mut changed = outcome.changes.iter().filter_map(|change| change.after.as_ref());
         self.has_doubts |= outcome.incomplete.is_some() || changed.any(is_doubtful);
         let mut still_unknown = Vec::new();
-        for change in outcome.changes {
+        for change in &outcome.changes {
             // A later statement shows only if this one is forgotten.
             let table =
                 change.after.as_ref().and_then(|after| self.schema.tables.get_mut(&after.name));
@@ -282,11 +286,12 @@ impl Tracked {
             {
                 self.stopped.push((table.name.clone(), lost.why));
             }
-            if change.before.is_some_and(|before| self.unknown_keys.remove(&before.name)) {
-                still_unknown.extend(change.after.map(|after| after.name));
+            if change.before.as_ref().is_some_and(|before| self.unknown_keys.remove(&before.name)) {
+                still_unknown.extend(change.after.as_ref().map(|after| after.name.clone()));
             }
         }
         self.unknown_keys.extend(still_unknown);
+        self.changes = outcome.incomplete.is_none().then_some(outcome.changes);
         let is_renamed = matches!(ddl.effect, Effect::Alter { renames: true, .. });
         let child = if is_renamed { ddl.tables.last() } else { ddl.tables.first() };
         if let Some((database, name)) = child.filter(|_| ddl.adds_cascade) {

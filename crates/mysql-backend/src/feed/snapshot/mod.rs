@@ -78,6 +78,8 @@ pub struct Lines {
     cursor: Option<Cursor>,
     /// For the next line.
     pub warnings: Vec<Warning>,
+    /// From [`Options::cascades`].
+    pub cascades: Vec<u8>,
     /// For SQL.
     encoder: Option<SqlEncoder>,
     /// For SQL: the statements that create the databases and tables.
@@ -162,6 +164,7 @@ impl Lines {
             tables: readers,
             cursor,
             warnings: Vec::new(),
+            cascades: Vec::new(),
             dialect: Dialect { checksum: Checksum::None, mariadb, is_5_7: false },
             encoder: options.sql.then(|| SqlEncoder::new(special, true)),
             definitions,
@@ -202,7 +205,8 @@ impl Lines {
 
     /// The lines before the rows.
     pub fn start(&mut self) -> Vec<u8> {
-        let mut out = self.mark("snapshot_start", "", false);
+        let mut out = std::mem::take(&mut self.cascades);
+        out.extend(self.mark("snapshot_start", "", false));
         for definition in std::mem::take(&mut self.definitions) {
             self.write("sql", Body::Sql { sql: definition, joins: false }, &mut out);
         }

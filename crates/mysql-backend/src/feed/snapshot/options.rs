@@ -1,6 +1,9 @@
 //! What a consumer asks of a snapshot, and which tables that selects.
 
+use wal::{ClusterId, Lsn};
+
 use super::Cursor;
+use crate::feed::children::{Children, Feed, Step};
 use crate::feed::unmatched::{ALLOW, hint};
 use crate::feed::{Definitions, Filters, Shape, Tables, Warning};
 use crate::snapshot::Catalog;
@@ -49,6 +52,15 @@ impl Options {
                 format!("the table filter {text} matches no table{}. {ALLOW}", hint(entry, names()))
             })
         })
+    }
+
+    /// The `foreign_keys` line before a new snapshot, if the reader has asked for it. Blocks its thread.
+    pub fn cascades(&self, definitions: &Definitions, cluster: ClusterId, lsn: Lsn) -> Vec<u8> {
+        let feed = Feed { tables: &self.tables, shape: &self.shape, definitions, catch_up: None };
+        match self.shape.describe_cascades {
+            true => Children::default().line(&feed, cluster, (Some(lsn), Step::Snapshot, None)),
+            false => Vec::new(),
+        }
     }
 
     /// The warnings that the feed after the snapshot would start with. Blocks its thread.

@@ -20,7 +20,7 @@ use plimsoll_node::wall_clock::Time;
 use super::head::Head;
 use super::message::Message;
 use crate::explain::Coded;
-use refusal::{Refusals, malformed};
+use refusal::malformed;
 use source::Source;
 use table::Table;
 use value::{Place, integer};
@@ -37,24 +37,21 @@ pub(super) struct Encoder {
     /// By the text of the line's `table`.
     tables: HashMap<Vec<u8>, Table>,
     source: Source,
-    refusals: Refusals,
 }
 
 impl Encoder {
     /// `prefix` is Debezium's `topic.prefix`.
     pub fn new(prefix: &str) -> Encoder {
-        let (tables, source, refusals) = Default::default();
-        Encoder { prefix: prefix.to_owned(), tables, source, refusals }
+        let (tables, source) = Default::default();
+        Encoder { prefix: prefix.to_owned(), tables, source }
     }
 
-    /// Adds the messages of one whole line. It must get every line, also those of progress, which may have warnings.
+    /// Adds the messages of one whole line. Only rows have any.
     ///
     /// # Errors
-    /// The messages would be wrong or incomplete, and none is added. The error may advise to continue after this
-    /// transaction, so deliver the earlier messages first.
+    /// The messages would be wrong or incomplete, and none is added.
     pub fn encode(&mut self, line: &[u8], out: &mut Vec<Message>) -> Result<(), Coded> {
         let head = Head::read(line).ok_or_else(malformed)?;
-        self.refusals.check(&head, line)?;
         let op = match head.op {
             Some("insert") if head.snapshot => b'r',
             Some("insert") => b'c',

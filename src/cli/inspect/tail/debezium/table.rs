@@ -1,9 +1,10 @@
 //! A table's definition, with which its rows and keys are converted.
 
 use memchr::memmem;
+use plimsoll_mysql_backend::schema::TableName as Name;
 use serde::Deserialize;
 
-use super::refusal::{self, Name, malformed};
+use super::refusal::{self, malformed};
 use super::value::{Kind, Place, as_jackson, json};
 use crate::explain::Coded;
 

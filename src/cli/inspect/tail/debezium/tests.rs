@@ -146,25 +146,8 @@ fn a_changed_key_is_a_delete_a_tombstone_and_a_create() {
 fn what_no_message_can_express_is_refused() {
     let warning = r#""warnings":[{"code":"PLM555","message":"rows of d.t","tables":[]}]"#;
     let insert = row("insert", "null", ROW);
-    let (rows, value) = (Code::DEBEZIUM_ROWS, Code::DEBEZIUM_VALUE);
+    let value = Code::DEBEZIUM_VALUE;
     for (line, code, words) in [
-        (
-            line(
-                "cascade",
-                &format!(
-                    "{TABLE},\"foreign_keys\":[{{\"table\":{{\"database\":\"d\",\"name\":\"u\"}}}}]"
-                ),
-            ),
-            rows,
-            "Leave d.t,d.u out",
-        ),
-        (
-            line("ddl", r#""unlogged":[{"database":"d","name":"t"}]"#),
-            rows,
-            "--from T --snapshot-tables 'd.t'",
-        ),
-        (line("statement", r#""statement":"DELETE FROM t""#), rows, "--from T"),
-        (line("progress", warning), rows, "rows of d.t"),
         (row("delete", r#"{"a":1,"b":"x"}"#, "null"), value, "lacks column c in a row of d.t"),
         (
             row("insert", "null", r#"{"a":1,"b":{"differences":[{}]},"c":null}"#),
@@ -186,18 +169,6 @@ fn what_no_message_can_express_is_refused() {
     let other =
         line("insert", &format!("{TABLE},\"before\":null,\"after\":{ROW},{DEFINITION},{warning}"));
     assert_eq!(encode(&mut Encoder::new("p"), &other.replace("555", "556")).unwrap().len(), 1);
-}
-
-#[test]
-fn a_snapshot_reads_each_table_once() {
-    let mut encoder = Encoder::new("p");
-    let table = line("snapshot_table", &format!("{TABLE},\"after\":{{\"a\":5}}"));
-    for line in
-        [&table, &line("snapshot_end", "\"table\":null"), &line("ddl", "\"table\":null"), &table]
-    {
-        assert!(encode(&mut encoder, line).unwrap().is_empty());
-    }
-    assert!(encode(&mut encoder, &table).unwrap_err().text.contains(r#"after the key {"a":5}"#));
 }
 
 #[test]

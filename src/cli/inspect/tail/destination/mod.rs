@@ -7,7 +7,6 @@ mod kafka;
 mod ledger;
 mod options;
 mod rows;
-mod stale;
 mod transport;
 mod waiting;
 mod webhook;
@@ -19,13 +18,13 @@ use std::time::{Duration, Instant};
 use self::ledger::Ledger;
 pub(super) use self::options::Options;
 use self::options::Target;
-use self::stale::Guard;
 use self::transport::Transport;
 use self::waiting::Waiting;
 use super::debezium;
 use super::head::Head;
 use super::message::Message;
 use super::sink::{Backlog, Sink};
+use super::stale::Guard;
 use crate::cli::progress::{Origin, Progress};
 use crate::explain::{Code, Coded};
 use crate::terminal::output::note;
@@ -175,7 +174,8 @@ impl Target {
         };
         let allowed =
             self.allow_stale.as_deref().map(str::parse::<crate::feed::Tables>).transpose()?;
-        let guard = (!matches!(encoding, Encoding::Lines)).then_some(Guard { allowed });
+        let guard = (!matches!(encoding, Encoding::Lines))
+            .then_some(Guard { allowed, has_destination: true });
         let transport: Box<dyn Transport> = match self.address {
             options::Address::Kafka(topics) => Box::new(topics.open(ledger.clone())?),
             options::Address::Webhook(endpoint) => Box::new(endpoint.open(ledger.clone())?),

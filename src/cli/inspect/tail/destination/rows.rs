@@ -3,26 +3,21 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use plimsoll_mysql_backend::schema::is_system_database;
+use plimsoll_mysql_backend::schema::{TableName, is_system_database};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
 use super::super::message::Message;
+use super::super::stale::unreadable;
 use crate::explain::{Code, Coded};
-
-#[derive(Deserialize, PartialEq, Eq)]
-pub(super) struct Table {
-    pub database: String,
-    pub name: String,
-}
 
 #[derive(Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
 #[derive(Deserialize)]
 struct Line<'a> {
-    table: Table,
+    table: TableName,
     #[serde(borrow)]
     before: Option<&'a RawValue>,
     #[serde(borrow)]
@@ -35,17 +30,12 @@ struct Line<'a> {
 
 type Image<'a> = BTreeMap<Name<'a>, &'a RawValue>;
 
-/// The error for a line that an agent should not have sent.
-pub(super) fn unreadable(error: serde_json::Error) -> Coded {
-    Coded::new(Code::DEFECT, format!("cannot read a line of the feed, at byte {}", error.column()))
-}
-
 /// Appends the line, and after a delete its tombstone. An update of the key becomes a delete and an insert.
 pub(super) fn encode(line: &[u8], out: &mut Vec<Message>) -> Result<(), Coded> {
     let line = line.trim_ascii_end();
     let Line { table, before, after, key, metadata } =
         serde_json::from_slice(line).map_err(unreadable)?;
-    let Table { database, name } = &table;
+    let TableName { database, name } = &table;
     let mut push = |key: Option<Vec<u8>>, value: Option<Vec<u8>>| {
         out.push(Message { database: database.clone(), table: name.clone(), key, value });
     };

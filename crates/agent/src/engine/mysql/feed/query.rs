@@ -62,6 +62,9 @@ pub(crate) struct Asked {
     /// Add `definition` to each row, `unlogged` to DDL that changes rows, and `server_id` to each transaction.
     #[serde(default)]
     describe_tables: bool,
+    /// Add `foreign_keys` lines.
+    #[serde(default)]
+    describe_cascades: bool,
     progress_interval: Option<String>,
     #[serde(default)]
     xa: bool,
@@ -120,6 +123,7 @@ impl Asked {
             describe_ddl,
             describe_tables,
             topics: self.topics,
+            describe_cascades: self.describe_cascades,
         };
         let sql = matches!(self.format, Format::Sql);
         if sql
@@ -139,8 +143,8 @@ impl Asked {
             return Err(bad("pass either snapshot=true or from"));
         }
         let has_destination = self.destination.is_some();
-        if sql && (self.xa || has_destination || self.topics) {
-            return Err(bad("xa, destination and topics need format=json"));
+        if sql && (self.xa || has_destination || self.topics || self.describe_cascades) {
+            return Err(bad("xa, destination, topics and describe_cascades need format=json"));
         }
         let interval = self.progress_interval.as_deref().map(duration).transpose();
         let interval = interval.map_err(|why| bad(format!("progress_interval: {why}")))?;

@@ -160,19 +160,19 @@ async fn prepare(
     let (own, resumed) = (options.clone(), after.zip(cursor.clone()));
     let reading = spawn_blocking(move || match resumed {
         Some((after, cursor)) => {
-            (Some(CatchUp::new(&log, (after, lsn), cursor, &own, definitions)), Vec::new())
+            (Some(CatchUp::new(&log, (after, lsn), cursor, &own, definitions)), Default::default())
         }
         None => {
             definitions.advance(lsn);
-            (None, own.warnings(&definitions))
+            (None, (own.warnings(&definitions), own.cascades(&definitions, token.cluster, lsn)))
         }
     });
-    let (catch_up, warnings) = reading.await.map_err(|_| broken_off())?;
+    let (catch_up, before_rows) = reading.await.map_err(|_| broken_off())?;
     let cursor = catch_up.as_ref().map(|catch_up| catch_up.cursor().clone()).or(cursor);
     let is_resumable = cursor.is_some();
     let preparing = Lines::prepare(copy.outside(), catalog, (token, lsn), options, cursor);
     let (mut lines, tables) = Box::pin(preparing).await.map_err(failed)?;
-    lines.warnings = warnings;
+    (lines.warnings, lines.cascades) = before_rows;
     let changes = match after {
         Some(after) => Some(request.open(parts, after, catch_up).await?),
         None => None,
