@@ -112,6 +112,7 @@ impl Tracked {
             is_recorded: saved.is_recorded,
             is_inherited: saved.is_inherited,
             stopped: Vec::new(),
+            changes: None,
         };
         tracked.advance(log, position, monitor).map(|()| Some(tracked))
     }
