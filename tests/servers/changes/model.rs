@@ -77,6 +77,11 @@ impl Model {
                 let at = find(rows, &before)?;
                 rows[at] = after;
             }
+            (Some("delete"), Some(before), None) if line["cascade"] == true => {
+                let count = rows.len();
+                rows.retain(|row| before.iter().any(|(name, value)| row.get(name) != Some(value)));
+                ensure!(rows.len() + 1 == count, "{} rows have these values", count - rows.len());
+            }
             (Some("delete"), Some(before), None) => {
                 let at = find(rows, &before)?;
                 rows.remove(at);

@@ -4,6 +4,7 @@ mod cluster;
 mod commands;
 mod computed;
 mod cutover;
+mod cascades;
 mod debezium;
 mod destinations;
 mod labels;

@@ -85,13 +85,13 @@ async fn each_refusal_has_a_remedy(_: Flavor) -> Result<()> {
     let server = Server::start(Kind::Mariadb, 1, "").await?;
     let columns = "(id INT PRIMARY KEY, d DATE)";
     let cases = [
-        ("a", "TRUNCATE a", "PLM734", "--from"),
-        ("b", "CREATE OR REPLACE TABLE b (id INT PRIMARY KEY) SELECT 5 AS id", "PLM734", "--from"),
-        ("c", "RENAME TABLE c TO old, new TO c", "PLM734", "--from"),
+        ("a", "TRUNCATE a", "PLM728", "--from"),
+        ("b", "CREATE OR REPLACE TABLE b (id INT PRIMARY KEY) SELECT 5 AS id", "PLM728", "--from"),
+        ("c", "RENAME TABLE c TO old, new TO c", "PLM728", "--from"),
         (
             "k",
             "ALTER TABLE k ADD n INT NOT NULL DEFAULT 0, DROP PRIMARY KEY, ADD PRIMARY KEY (id, n)",
-            "PLM734",
+            "PLM728",
             "--from",
         ),
         ("d", "SET sql_mode = ''; UPDATE d SET d = '2020-00-01'", "PLM733", "--exclude-columns"),
@@ -99,8 +99,7 @@ async fn each_refusal_has_a_remedy(_: Flavor) -> Result<()> {
     ];
     server
         .run(&format!(
-            "CREATE DATABASE shop; USE shop; CREATE TABLE new {columns}; CREATE TABLE parent {columns}; \
-             CREATE TABLE child (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE)"
+            "CREATE DATABASE shop; USE shop; CREATE TABLE new {columns}; CREATE TABLE parent {columns}"
         ))
         .await?;
     let start = async |tables: &str| -> Result<Job> {
@@ -120,19 +119,16 @@ async fn each_refusal_has_a_remedy(_: Flavor) -> Result<()> {
         ensure!(tail.changes()?.len() == 1 && said.contains(&format!("shop.{table}")), "{said}");
         let advice = said[said.find(option).context(said.clone())?..].lines().next().unwrap_or("");
         let advice = advice.split(". ").next().and_then(|it| it.split(" (").next()).unwrap_or("");
+        if option == "--snapshot-tables" {
+            ensure!(said.contains("first run without that table"), "{said}");
+            tail.restart_with(
+                &command[..command.len() - 1],
+                "shop.parent --change-filters --until now",
+            )?;
+            tail.succeeds().await?;
+        }
         tail.restart_with(&command, &advice.replace('\'', ""))?;
         messages(&tail, 2).await.with_context(|| format!("{statements}: {advice}"))?;
     }
-
-    let mut tail = start("shop.parent,shop.child").await?;
-    server
-        .run(
-            "USE shop; INSERT INTO parent (id) VALUES (1); INSERT INTO child VALUES (1, 1); DELETE FROM parent; \
-             INSERT INTO parent (id) VALUES (2)",
-        )
-        .await?;
-    tail.fails_with("Leave shop.child out of --tables and pass --change-filters").await?;
-    let command = tail.arguments[..tail.arguments.len() - 1].to_vec();
-    tail.restart_with(&command, "shop.parent --change-filters")?;
-    messages(&tail, 2).await.map(drop)
+    Ok(())
 }

@@ -1,14 +1,16 @@
 //! A mock cluster of Kafka, and a reader of its topics.
 
+use std::cell::RefCell;
+
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::DefaultProducerContext;
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use serde_json::Value;
 
-use super::copy::{Rows, text};
+use super::copy::{Copies, Rows, text};
 use super::python::Script;
 use crate::support::environment::server_directory;
-use crate::support::{Context, Result, ensure};
+use crate::support::{Result, ensure};
 
 /// Their ids begin with 1.
 pub const BROKERS: i32 = 2;
@@ -16,6 +18,7 @@ pub const PARTITIONS: i32 = 3;
 
 pub struct Kafka {
     reader: Script,
+    copies: RefCell<Copies>,
     pub cluster: MockCluster<'static, DefaultProducerContext>,
 }
 
@@ -38,6 +41,7 @@ impl Kafka {
         }
         Ok(Kafka {
             reader: Script::start(server_directory()?, include_str!("topics.py"), &arguments)?,
+            copies: RefCell::default(),
             cluster,
         })
     }
@@ -63,14 +67,20 @@ impl Kafka {
 
     /// What compaction leaves. Only a tombstone removes a key.
     pub fn compacted(&self, table: &str) -> Result<Rows> {
-        let mut rows = Rows::new();
-        for message in self.messages(table)? {
-            let key = message["key"].as_str().context("no key")?.to_owned();
-            match &message["value"] {
-                Value::Null => rows.remove(&key),
-                value => rows.insert(key, text(&value["after"])),
+        let Copies { offset, tables } = &mut *self.copies.borrow_mut();
+        for message in self.reader.lines_from(offset)? {
+            let rows =
+                tables.entry(message["topic"].as_str().unwrap_or_default().to_owned()).or_default();
+            let key = message["key"]
+                .as_str()
+                .filter(|_| message["partition"] == message["java_partition"]);
+            // No SELECT gives the row of a message without a key, or in a wrong partition.
+            match (key, &message["value"]) {
+                (None, _) => rows.insert(String::new(), format!("misplaced: {message}")),
+                (Some(key), Value::Null) => rows.remove(key),
+                (Some(key), value) => rows.insert(key.to_owned(), text(&value["after"])),
             };
         }
-        Ok(rows)
+        Ok(tables.get(&topic(table)).cloned().unwrap_or_default())
     }
 }

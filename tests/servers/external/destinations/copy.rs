@@ -11,8 +11,15 @@ use crate::support::{Result, ensure, wait};
 /// `id|v` by key.
 pub type Rows = BTreeMap<String, String>;
 
+/// Each table's rows, after so many bytes of a script's output.
+#[derive(Default)]
+pub struct Copies {
+    pub offset: u64,
+    pub tables: BTreeMap<String, Rows>,
+}
+
 pub fn query(table: &str) -> String {
-    format!("SELECT CONCAT(id, '|', v) FROM shop.`{table}`")
+    format!("SELECT CONCAT(id, '|', IFNULL(v, 'null')) FROM shop.`{table}`")
 }
 
 pub fn text(row: &Value) -> String {

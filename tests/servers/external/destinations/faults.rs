@@ -1,6 +1,6 @@
-//! Transfers while `tail` is killed, and its destination, source or agent fails.
+//! Transfers, cascades and DDL while `tail` is killed, and its destination, source or agent fails.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rdkafka::types::RDKafkaRespErr as Error;
 
@@ -17,12 +17,33 @@ use crate::support::{
 };
 
 /// A snapshot can continue only within the first. The second is read again from its start.
-const TABLES: [&str; 2] = ["account", "named"];
+const ACCOUNT_TABLES: [&str; 2] = ["account", "named"];
+/// An account has a card with its number. That has payments, which outlive it, and charges, which have receipts.
+const TABLES: [&str; 7] = ["account", "named", "card", "payment", "charge", "receipt", "memo"];
 const ACCOUNTS: u64 = 40;
 const CREATE: &str = "CREATE DATABASE shop; CREATE TABLE shop.account (id INT PRIMARY KEY, v INT); \
     CREATE TABLE shop.named (id VARCHAR(20) PRIMARY KEY, v INT); \
     INSERT INTO shop.account SELECT seq, 100 FROM shop.seq_0_to_39; \
-    INSERT INTO shop.named SELECT seq, 100 FROM shop.seq_0_to_39";
+    INSERT INTO shop.named SELECT seq, 100 FROM shop.seq_0_to_39; \
+    CREATE TABLE shop.card (id INT PRIMARY KEY, v INT, FOREIGN KEY (id) REFERENCES account (id) ON DELETE CASCADE ON UPDATE CASCADE); \
+    CREATE TABLE shop.payment (id INT PRIMARY KEY, v INT, FOREIGN KEY (v) REFERENCES card (id) ON DELETE SET NULL ON UPDATE CASCADE); \
+    CREATE TABLE shop.charge (id INT PRIMARY KEY, v INT, FOREIGN KEY (v) REFERENCES card (id) ON DELETE CASCADE ON UPDATE SET NULL); \
+    CREATE TABLE shop.receipt (id INT PRIMARY KEY, v INT, CONSTRAINT charged FOREIGN KEY (v) REFERENCES charge (id) ON DELETE CASCADE); \
+    CREATE TABLE shop.memo (id INT PRIMARY KEY, v VARCHAR(20), FOREIGN KEY (v) REFERENCES named (id) ON DELETE CASCADE ON UPDATE CASCADE); \
+    INSERT INTO shop.card SELECT id, 0 FROM shop.account; INSERT INTO shop.payment SELECT id, id FROM shop.card; \
+    INSERT INTO shop.charge SELECT id, id FROM shop.card; INSERT INTO shop.receipt SELECT id, id FROM shop.card; \
+    INSERT INTO shop.memo SELECT id, id FROM shop.named";
+/// None of it changes rows.
+const DDL: [&str; 5] = [
+    "ALTER TABLE shop.payment ADD IF NOT EXISTS fee INT DEFAULT 7 FIRST",
+    "ALTER TABLE shop.payment DROP IF EXISTS fee",
+    "ALTER TABLE shop.card ADD IF NOT EXISTS brand VARCHAR(9) DEFAULT 'none' AFTER id",
+    "ALTER TABLE shop.card DROP IF EXISTS brand",
+    "ALTER TABLE shop.receipt DROP FOREIGN KEY charged; \
+     ALTER TABLE shop.receipt ADD CONSTRAINT charged FOREIGN KEY (v) REFERENCES charge (id) ON DELETE CASCADE",
+];
+/// A client with these notices sooner that a broker is back.
+const EAGER: &str = "reconnect.backoff.max.ms=200\nretry.backoff.max.ms=200\ntopic.metadata.refresh.interval.ms=1000";
 
 #[derive(Debug, Clone, Copy)]
 enum Fault {
@@ -58,12 +79,20 @@ fn a_cluster_delivers_across_the_loss_of_its_source() {
 /// Transfers, and accounts that are opened, closed and renumbered.
 fn transfers(choices: &mut Choices) -> String {
     let one = |_| {
-        let (table, amount) = (choices.one_of(&TABLES), choices.pick(1..50));
+        let (table, amount) = (choices.one_of(&ACCOUNT_TABLES), choices.pick(1..50));
         let [from, to] = [(); 2].map(|()| choices.pick(0..ACCOUNTS));
-        match choices.pick(0..6) {
+        match choices.pick(0..9) {
             0 => format!("DELETE FROM shop.{table} WHERE id = '{from}'"),
             1 => format!("REPLACE INTO shop.{table} VALUES ('{from}', {amount})"),
             2 => format!("UPDATE IGNORE shop.{table} SET id = '{to}' WHERE id = '{from}'"),
+            3 | 4 => format!(
+                "BEGIN; INSERT IGNORE INTO shop.account VALUES ({from}, {amount}); \
+                 INSERT IGNORE INTO shop.card (id, v) VALUES ({from}, {amount}); \
+                 REPLACE INTO shop.payment (id, v) VALUES ({to}, {from}); REPLACE INTO shop.charge VALUES ({to}, {from}); \
+                 REPLACE INTO shop.receipt VALUES ({amount}, {to}); \
+                 INSERT IGNORE INTO shop.memo VALUES ({amount}, '{to}'); COMMIT"
+            ),
+            5 if amount % 2 == 0 => choices.one_of(&DDL).to_owned(),
             _ => format!(
                 "BEGIN; UPDATE shop.{table} SET v = v - {amount} WHERE id = '{from}'; \
                  UPDATE shop.{table} SET v = v + {amount} WHERE id = '{to}'; COMMIT"
@@ -121,8 +150,10 @@ async fn interrupt_snapshots(server: &Server, formats: [&str; 2]) -> Result<Dest
     let start = |format: &str, to: &str| {
         Job::tail("reader", server.port, &format!("--snapshot --format {format} {to}"))
     };
+    let settings = receiver.file("kafka.properties");
+    std::fs::write(&settings, EAGER)?;
     let tails = [
-        start(formats[0], &format!("--to {}", kafka.url()))?,
+        start(formats[0], &format!("--to {} --kafka-config {}", kafka.url(), settings.display()))?,
         start(formats[1], &receiver.options())?,
     ];
     let mut all = Destinations { kafka, receiver, tails };
@@ -151,6 +182,7 @@ async fn interrupt_snapshots(server: &Server, formats: [&str; 2]) -> Result<Dest
 /// `formats` are those for Kafka and for the webhook.
 async fn run(mut choices: Choices, rounds: usize, formats: [&str; 2]) -> Result<()> {
     use Fault::*;
+    let began = Instant::now();
     let mut server = Server::start(Kind::Mariadb, 1, "sync_binlog=1").await?;
     server.run(CREATE).await?;
     let mut all = Box::pin(interrupt_snapshots(&server, formats)).await?;
@@ -159,7 +191,7 @@ async fn run(mut choices: Choices, rounds: usize, formats: [&str; 2]) -> Result<
     for round in 0..rounds {
         let (fault, broker) =
             (faults.draw(&mut choices), 1 + choices.index(BROKERS as usize) as i32);
-        println!("round {round}: {fault:?}");
+        println!("round {round}, after {:.1?}: {fault:?}", began.elapsed());
         match fault {
             Down | DownAndKill => {
                 all.kafka.cluster.broker_down(choices.one_of(&[broker, -1]))?;

@@ -114,12 +114,19 @@ async fn messages_and_refusals() -> Result<()> {
 
 async fn unlogged() -> Result<()> {
     let (kafka, server) = (Kafka::start(&["t"])?, Server::start(Kind::Mariadb, 1, "").await?);
-    let child = "CREATE TABLE shop.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES shop.t (id) ON DELETE CASCADE)";
+    let child = "CREATE TABLE shop.child (id INT, FOREIGN KEY (id) REFERENCES shop.t (id) ON DELETE CASCADE)";
     server.run(&format!("{TABLES}; {child}; CREATE TABLE shop.`a b` (id INT PRIMARY KEY)")).await?;
     let mut tail = Job::tail("reader", server.port, &format!("--to {} --snapshot", kafka.url()))?;
     let (command, without_snapshot) = (tail.arguments.clone(), tail.arguments[..5].to_vec());
     tail.fails_with("changes rows of shop.child that the server does not log").await?;
+    tail.restart_with(&command, "--report-statements")?;
+    tail.fails_with("does not take --report-statements").await?;
+    tail.restart_with(&command, "--exclude-tables shop.child --change-filters --until now")?;
+    tail.succeeds().await?;
     server.run("DROP TABLE shop.child").await?;
+    tail.restart_with(&command, "--exclude-tables shop.child --until now")?;
+    tail.succeeds().await?;
+    tail.arguments = [&command[..], &["--change-filters".to_owned()]].concat();
     let options = format!("--to {} --snapshot --exclude-columns shop.t.id", kafka.url());
     Job::tail("reader", server.port, &options)?.fails_with("part of its messages' key").await?;
     tail.start()?;
@@ -150,7 +157,7 @@ async fn unlogged() -> Result<()> {
     server
         .run("ALTER TABLE shop.t MODIFY id BIGINT; INSERT INTO shop.t (id, v) VALUES (79, 'a')")
         .await?;
-    tail.fails_with("--allow-stale 'shop.t'").await?;
+    tail.fails_with("--allow-stale shop.t").await?;
     tail.restart_with(&command, "--tables shop.t --allow-stale shop.t")?;
     tail.says("the destination keeps the old ones").await?;
     equals(&server, &emptied, &tail, "t").await

@@ -1,6 +1,7 @@
 //! A Python script that prints lines of JSON.
 
 use std::fs::{self, File};
+use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
 use std::process::{Child, Command};
 
@@ -31,11 +32,19 @@ impl Script {
         self.home.path()
     }
 
+    /// The complete lines from `offset` on, which it moves past them.
+    pub fn lines_from(&self, offset: &mut u64) -> Result<Vec<Value>> {
+        let (mut file, mut printed) = (File::open(self.home().join("out"))?, String::new());
+        file.seek(SeekFrom::Start(*offset))?;
+        file.read_to_string(&mut printed)?;
+        let whole = &printed[..printed.rfind('\n').map_or(0, |at| at + 1)];
+        *offset += whole.len() as u64;
+        Ok(whole.lines().map(serde_json::from_str).collect::<Result<_, _>>()?)
+    }
+
     /// The complete lines so far.
     pub fn lines(&self) -> Result<Vec<Value>> {
-        let printed = fs::read_to_string(self.home().join("out"))?;
-        let lines = printed.split_inclusive('\n').filter(|line| line.ends_with('\n'));
-        let lines: Vec<Value> = lines.map(serde_json::from_str).collect::<Result<_, _>>()?;
+        let lines = self.lines_from(&mut 0)?;
         ensure!(
             !lines.is_empty(),
             "Python has printed nothing: {}",

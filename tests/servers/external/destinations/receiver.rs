@@ -1,11 +1,12 @@
 //! A webhook that records its requests.
 
+use std::cell::RefCell;
 use std::fs;
 use std::path::PathBuf;
 
 use serde_json::Value;
 
-use super::copy::{Rows, text};
+use super::copy::{Copies, Rows, text};
 use super::python::Script;
 use crate::support::environment::server_directory;
 use crate::support::operator::SOON;
@@ -15,6 +16,7 @@ pub const SECRET: &str = "whsec_c2VjcmV0IG9mIGEgdGVzdCdzIG93biB3ZWJob29rLg==";
 
 pub struct Receiver {
     script: Script,
+    copies: RefCell<Copies>,
     pub port: u64,
 }
 
@@ -38,7 +40,7 @@ impl Receiver {
             script.lines()?[0]["port"].as_u64().context("no port")
         });
         let port = port.await?;
-        Ok(Receiver { script, port })
+        Ok(Receiver { script, copies: RefCell::default(), port })
     }
 
     pub fn file(&self, name: &str) -> PathBuf {
@@ -83,16 +85,23 @@ impl Receiver {
 
     /// Applies only the changes of single rows, in either format.
     pub fn copy(&self, table: &str) -> Result<Rows> {
-        let mut rows = Rows::new();
-        for change in self.confirmed()? {
-            let is_row = change["table"]["name"] == table && change["op"] != "snapshot_table";
-            if is_row || change["source"]["table"] == table {
+        let Copies { offset, tables } = &mut *self.copies.borrow_mut();
+        let requests = self.script.lines_from(offset)?;
+        let batches = requests
+            .iter()
+            .filter(|it| it["status"] == 200)
+            .filter_map(|it| it["batch"].as_array());
+        for change in batches.flatten().filter(|change| change["op"] != "snapshot_table") {
+            if let Some(name) =
+                change["table"]["name"].as_str().or(change["source"]["table"].as_str())
+            {
+                let rows = tables.entry(name.to_owned()).or_default();
                 rows.remove(&change["before"]["id"].to_string());
                 rows.extend(
                     change["after"].get("id").map(|id| (id.to_string(), text(&change["after"]))),
                 );
             }
         }
-        Ok(rows)
+        Ok(tables.get(table).cloned().unwrap_or_default())
     }
 }

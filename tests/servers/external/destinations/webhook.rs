@@ -76,7 +76,7 @@ async fn answers() -> Result<()> {
     wait::until("the other lines arrive", SOON, async || {
         let lines = receiver.confirmed()?;
         let has = |op: &str| lines.iter().any(|line| line["op"] == op);
-        ensure!(["snapshot_end", "cascade", "ddl"].into_iter().all(has) && !has("progress"));
+        ensure!(has("snapshot_end") && has("ddl") && !has("progress") && !has("cascade"));
         Ok(())
     })
     .await?;

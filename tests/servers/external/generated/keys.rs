@@ -59,16 +59,19 @@ pub struct Keys {
     /// For new names.
     counter: usize,
     is_5_7: bool,
+    /// The cascade index can follow all: text is ASCII, and no key begins to update a table later.
+    is_indexable: bool,
 }
 
 impl Keys {
-    pub async fn create(client: &mut Client, choices: Choices) -> Result<Keys> {
+    pub async fn create(client: &mut Client, choices: Choices, is_indexable: bool) -> Result<Keys> {
         let tables = std::array::from_fn(|level| format!("k{level}"));
         let mut keys = Keys {
             choices,
             tables,
             root: "root".to_owned(),
             counter: 0,
+            is_indexable,
             is_5_7: client.version < (8, 0),
         };
         for table in TABLES {
@@ -87,7 +90,9 @@ impl Keys {
         }
         while text.contains('$') {
             text = text.replacen("$n", &self.choices.pick(0..8).to_string(), 1);
-            text = text.replacen("$code", self.choices.one_of(&CODES), 1);
+            let code = self.choices.one_of(&CODES);
+            let code = if self.is_indexable && !code.is_ascii() { "'B '" } else { code };
+            text = text.replacen("$code", code, 1);
         }
         text
     }
@@ -95,6 +100,8 @@ impl Keys {
     fn add(&mut self, key: usize) -> String {
         let (table, columns) = KEYS[key];
         let (delete, update) = (self.choices.one_of(&ACTIONS), self.choices.one_of(&ACTIONS));
+        let is_first = self.is_indexable && self.counter == 0;
+        let update = if is_first && update == "RESTRICT" { "CASCADE" } else { update };
         // MySQL 5.7 breaks its own keys: a cascade can skip a row in which it has just set a self-reference to NULL.
         let delete = if self.is_5_7 && columns.contains(table) && delete == "SET NULL" {
             "CASCADE"

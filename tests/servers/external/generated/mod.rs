@@ -5,6 +5,7 @@
 //! series of DDL. After it the reader takes its copy from SELECT, because DDL changes values without row events.
 
 mod client;
+mod index;
 mod keys;
 mod reader;
 mod tables;
@@ -23,7 +24,7 @@ const DATABASE: &str = "shop";
 const SIGNALS: [Option<Signal>; 4] =
     [None, Some(Signal::Stop), Some(Signal::Interrupt), Some(Signal::Kill)];
 
-super::on_each_kind!(a_replayed_feed_equals_select_long);
+super::on_each_kind!(a_replayed_feed_equals_select_long, cascaded_rows_equal_select_long);
 
 #[test]
 fn a_replayed_feed_equals_select_on_mariadb() {
@@ -34,6 +35,10 @@ fn a_replayed_feed_equals_select_on_mariadb() {
 
 async fn a_replayed_feed_equals_select_long(kind: Kind) -> Result<()> {
     Box::pin(run(kind, Choices::new("generated feed"), 5 * SIGNALS.len())).await
+}
+
+async fn cascaded_rows_equal_select_long(kind: Kind) -> Result<()> {
+    Box::pin(index::run(kind, Choices::new("cascade index"), 6)).await
 }
 
 async fn run(kind: Kind, mut choices: Choices, rounds: usize) -> Result<()> {
@@ -73,7 +78,8 @@ async fn run(kind: Kind, mut choices: Choices, rounds: usize) -> Result<()> {
     ensure!(ddl.accepted > ddl.refused / 2, "too little DDL has run: {ddl:?}");
     ensure!(writes.accepted > writes.refused * 2, "too few writes have run: {writes:?}");
     let logs_cascades = flavor == Flavor::Mysql && version >= (9, 6);
-    ensure!((reader.cascades == 0) == logs_cascades, "{} cascade lines", reader.cascades);
+    let cascades = reader.cascades + reader.cascaded;
+    ensure!((cascades == 0) == logs_cascades, "{cascades} lines of cascades");
     Ok(())
 }
 
@@ -87,7 +93,7 @@ impl Workload {
     async fn create(server: &Server, flavor: Flavor, mut choices: Choices) -> Result<Workload> {
         let mut client = Box::pin(Client::new(server)).await?;
         let tables = Tables::create(&mut client, flavor, choices.fork()).await?;
-        let keys = Keys::create(&mut client, choices.fork()).await?;
+        let keys = Keys::create(&mut client, choices.fork(), false).await?;
         Ok(Workload { client, tables, keys })
     }
 

@@ -44,6 +44,8 @@ pub struct Reader {
     unknown: BTreeSet<(String, String)>,
     /// The number of `cascade` lines.
     pub cascades: usize,
+    /// The number of rows that `tail` has found in their place.
+    pub cascaded: usize,
 }
 
 impl Reader {
@@ -64,6 +66,7 @@ impl Reader {
             warned: BTreeSet::new(),
             unknown: BTreeSet::new(),
             cascades: 0,
+            cascaded: 0,
         })
     }
 
@@ -108,6 +111,7 @@ impl Reader {
         }
         self.last = Some(place);
         self.cascades += usize::from(line["op"] == "cascade");
+        self.cascaded += usize::from(line["cascade"] == true);
         let is_last = line["last"] == true;
         if line["table"]["name"] == STEPS {
             self.reached = Some(line["after"]["id"].as_u64().context("no step")?.try_into()?);

@@ -85,6 +85,8 @@ enum What {
     External,
     /// `tail --to` Kafka and a webhook; beside the same Kafka client alone, `tail` into a pipe, and Debezium.
     Destinations,
+    /// `tail --to` Kafka with and without the cascade index, and its memory for 1 and 10 million child rows.
+    Cascades,
     /// The first copy of `mirror`, beside pgloader; and that of 2,000 small tables.
     Mirror,
     /// The change feed's rate, delay and snapshot; beside mariadb-binlog or mysqlbinlog, and the dump tool.
@@ -220,6 +222,7 @@ pub fn run(args: &Args) -> Result<()> {
             bail!("`bench postgres-source` takes no --server; use --postgres-version")
         }
         (What::Log, Some(Flavor::Mariadb)) => bail!("`bench log` needs MySQL: leave --server away"),
+        (What::Cascades, Some(Flavor::Mysql)) => bail!("`bench cascades` needs MariaDB"),
         (What::Log, _) | (What::Destinations, None) => Flavor::Mysql,
         (_, flavor) => flavor.unwrap_or(Flavor::Mariadb),
     };
@@ -276,6 +279,7 @@ async fn measure(args: &Args, bench: Bench) -> Result<Report> {
         What::Seed => Box::pin(seed::run(bench, megabytes(2000, 20), &mut report)).await?,
         What::Postgres => Box::pin(postgres::run(bench, megabytes(400, 4), &mut report)).await?,
         What::External => Box::pin(external::run(bench, megabytes(200, 2), &mut report)).await?,
+        What::Cascades => Box::pin(external::cascades::run(bench, &mut report)).await?,
         What::Destinations => Box::pin(external::destinations::run(bench, &mut report)).await?,
         What::Mirror => {
             Box::pin(external::first_copy::run(bench, megabytes(400, 4), &mut report)).await?

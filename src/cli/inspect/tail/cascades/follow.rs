@@ -191,15 +191,20 @@ impl Follow<'_> {
         Cascade { child, key, old, new, .. }: Cascade<'_>,
         why: &Why,
     ) -> io::Result<()> {
-        let tables = reach(self.keys, vec![&child.table]);
+        let (lsn, mut first) = (self.cause.0.lsn.unwrap_or_default(), vec![&child.table]);
         if self.setup.is_strict {
-            return Err(refusal::at(
-                self.cause.0.lsn.unwrap_or_default(),
-                &child.table,
-                &tables,
-                why,
-            ));
+            // The next cascade may reach another table whose rows are missing.
+            let has = |name: &&TableName| {
+                self.index
+                    .as_ref()
+                    .and_then(|it| it.tables.get(*name))
+                    .is_some_and(|it| it.since < lsn)
+            };
+            let all = self.keys.children.iter().map(|child| &child.table);
+            first.extend(all.filter(|name| matches!(why, Why::Missing) && !has(name)));
+            return Err(refusal::at(lsn, &child.table, &reach(self.keys, first), why));
         }
+        let tables = reach(self.keys, first);
         self.setup.warn(&child.table, why);
         if let Some(index) = self.index.as_deref_mut() {
             let mut kept = index.tables.clone();

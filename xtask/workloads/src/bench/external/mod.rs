@@ -1,5 +1,6 @@
 //! `external`: `plimsoll mirror` against a cluster's PostgreSQL replica, and `plimsoll tail --source` against Debezium.
 
+pub mod cascades;
 mod debezium;
 pub mod destinations;
 mod feed;
