@@ -27,7 +27,7 @@ const FILTERS: &str =
     "--exclude-tables shop.private --exclude-columns shop.*.x_* --hash-columns shop.*.h_*";
 /// A type, its value for the number `#`, and the bytes of its column `?` that are hashed.
 const TYPES: [(&str, &str, &str); 12] = [
-    ("INT", "CRC32(#) % 1000 - 500", "?"),
+    ("INT", "(# * 7919) % 999 - 50", "?"),
     ("BIGINT UNSIGNED", "18446744073709551615 - #", "?"),
     ("DECIMAL(9,3)", "# / 8 - 2", "?"),
     ("DOUBLE", "# / 4 - 3", "?"),
@@ -126,7 +126,8 @@ async fn feed_equals(server: &Server, tail: &Job) -> Result<()> {
 }
 
 fn start(line: &str) -> Result<Job> {
-    let mut job = Job::new("--version")?;
+    // Only a later run can have more variables. This one ends at once.
+    let mut job = Job::new("tail")?;
     job.environment.push(("PLIMSOLL_HASH_KEY", KEY.to_owned()));
     job.restart_with(&[], line).map(|()| job)
 }
