@@ -168,14 +168,14 @@ async fn masked_values_reach_neither_reader(flavor: Flavor) -> Result<()> {
     feed_equals(&server, &jobs[0]).await?;
     mirror_equals(&server, &postgres, KEY).await.with_context(|| jobs[1].said())?;
     ensure!(!jobs[1].said().contains("copied again"), "{}", jobs[1].said());
-    let config = jobs[1].state()?.join("plimsoll.toml").display().to_string();
-    plimsoll(&["verify", "--config", &config]).await?;
     let owner = postgres.connect(Role::Superuser).await?;
-    rows(&owner, "UPDATE shop.named SET h_new = md5('other') WHERE n = 39").await?;
-    ensure!(
-        plimsoll(&["verify", "--config", &config]).await.is_err(),
-        "verify misses a wrong hash"
-    );
+    let config = jobs[1].state()?.join("plimsoll.toml").display().to_string();
+    // The second reversal restores the hash.
+    for is_equal in [false, true] {
+        rows(&owner, "UPDATE shop.named SET h_new = reverse(h_new) WHERE n = 39").await?;
+        let verified = plimsoll(&["verify", "--config", &config]).await;
+        ensure!(verified.is_ok() == is_equal, "{verified:?}");
+    }
 
     Box::pin(a_new_name_stops_both(&server, &mut jobs)).await?;
     let names = "SELECT string_agg(table_name || '.' || column_name, ' ') FROM information_schema.columns WHERE table_schema = 'shop'";
