@@ -35,10 +35,10 @@ pub(super) struct Table {
     /// With the slots of those that are kept.
     pub columns: Vec<(String, Option<u16>)>,
     /// For each slot, the value of rows without it.
-    fills: Vec<String>,
+    pub fills: Vec<String>,
     /// It keeps all columns.
-    is_whole: bool,
-    key: Vec<u16>,
+    pub is_whole: bool,
+    pub key: Vec<u16>,
     /// They stay when their foreign key is dropped, since a migration often adds it again.
     pub links: Vec<Link>,
     /// It lacks rows until the feed's snapshot ends.
