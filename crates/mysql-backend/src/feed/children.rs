@@ -13,7 +13,7 @@ use super::comparison::Comparison;
 use super::definitions::CascadingKey;
 use super::described::declared_key;
 use super::{Definitions, Mask, Shape, Tables, declared};
-use crate::schema::{Action, Change, Column, Ddl, Kind, Origin, Table, TableName};
+use crate::schema::{Action, Change, Column, Ddl, Doubt, Kind, Origin, Table, TableName};
 
 /// From this version on, MySQL logs the rows that a foreign key changes.
 const LOGS_CASCADES: u32 = 90_600;
@@ -110,6 +110,8 @@ pub struct ForeignKey {
 /// One feed's last description.
 #[derive(Default)]
 pub(super) struct Children {
+    /// The definitions have changed since.
+    pub is_outdated: bool,
     announced: Option<Vec<Child>>,
     empty: BTreeSet<TableName>,
     gone: Vec<TableName>,
@@ -143,7 +145,10 @@ impl Children {
         for change in &changes {
             let names = change.before.iter().chain(&change.after).map(|table| &table.name);
             self.gone.extend(names.filter(|name| is_selected(name)).cloned());
-            let is_known = |it: &&Table| is_selected(&it.name) && it.why_stale().is_none();
+            // A new table is empty, whatever its keys are called.
+            let is_new = |it: &Table| change.before.is_none() && it.doubt == Doubt::Keys;
+            let is_known =
+                |it: &&Table| is_selected(&it.name) && (it.why_stale().is_none() || is_new(it));
             let Some(after) = change.after.as_ref().filter(is_known).filter(|_| !change.adds_rows)
             else {
                 continue;
@@ -166,6 +171,7 @@ impl Children {
         cluster: ClusterId,
         (lsn, step, time): (Option<Lsn>, Step, Option<Timestamp>),
     ) -> Vec<u8> {
+        self.is_outdated = false;
         let context = feed.definitions.in_recorded(|tracked| {
             let it = tracked.context();
             (it.mariadb, it.version, it.lower_case_names)

@@ -38,7 +38,7 @@ impl Comparison {
             "nopad_bin" | "0900_bin" => (false, false),
             "swedish_ci" if charset == "latin1" => (true, true),
             "general_ci" | "unicode_ci" | "unicode_520_ci" | "uca1400_ai_ci" => (true, true),
-            "0900_ai_ci" | "0900_as_ci" | "general_nopad_ci" | "unicode_nopad_ci" => (true, false),
+            "0900_ai_ci" | "0900_as_ci" => (true, false),
             _ => return None,
         };
         Some(Comparison { ignores_case, pads, trims: false })

@@ -247,6 +247,7 @@ impl Encoder {
         self.numbered.forget();
         self.generated.forget();
         self.cascades.forget();
+        self.children.is_outdated = true;
     }
 
     fn transaction(
@@ -257,7 +258,6 @@ impl Encoder {
     ) -> Result<(), Error> {
         if self.generation != self.definitions.generation() {
             self.forget();
-            self.describe_cascades(current.token.cluster, current.place(), None, out)?;
         }
         let changes =
             changes.report_statements(true).with_declared_columns(self.definitions.clone());
@@ -298,6 +298,10 @@ impl Encoder {
         current: &mut Current,
         out: &mut Out<'_>,
     ) -> Result<(), Error> {
+        // Not before a record's DDL: the definitions would be loaded with its effects.
+        if std::mem::take(&mut self.children.is_outdated) {
+            self.describe_cascades(current.token.cluster, current.place(), None, out)?;
+        }
         if is_partial(&row) && current.dialect.mariadb && matches!(self.language, Language::Json) {
             self.generated.complete(&mut row, &self.definitions, &mut self.warnings)?;
         }

@@ -84,7 +84,10 @@ fn transfers(choices: &mut Choices) -> String {
         match choices.pick(0..9) {
             0 => format!("DELETE FROM shop.{table} WHERE id = '{from}'"),
             1 => format!("REPLACE INTO shop.{table} VALUES ('{from}', {amount})"),
-            2 => format!("UPDATE IGNORE shop.{table} SET id = '{to}' WHERE id = '{from}'"),
+            2 => format!(
+                "UPDATE shop.{table} a LEFT JOIN shop.{table} b ON b.id = '{to}' SET a.id = '{to}' \
+                 WHERE a.id = '{from}' AND b.id IS NULL"
+            ),
             3 | 4 => format!(
                 "BEGIN; INSERT IGNORE INTO shop.account VALUES ({from}, {amount}); \
                  INSERT IGNORE INTO shop.card (id, v) VALUES ({from}, {amount}); \
