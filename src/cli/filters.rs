@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use plimsoll_node::config::{MaskedColumns, Secret};
 
-use crate::feed::{ExcludedColumns, Masks};
+use crate::feed::{ColumnList, Masks};
 use crate::setup::table_filter;
 use crate::setup::url::ExternalUrl;
 use crate::terminal::failure::Usage;
@@ -44,7 +44,7 @@ pub(super) struct Filters {
 }
 
 fn columns(text: &str) -> Result<String, String> {
-    text.parse::<ExcludedColumns>().map(|_| text.to_owned())
+    text.parse::<ColumnList>().map(|_| text.to_owned())
 }
 
 /// `None` for an empty list.

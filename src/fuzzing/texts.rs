@@ -11,7 +11,7 @@ use wal::ClusterId;
 
 use crate::cluster::Shipper;
 use crate::feed::snapshot::Cursor;
-use crate::feed::{ExcludedColumns, Tables};
+use crate::feed::{ColumnList, Tables};
 use crate::log::promise::{decode, encode};
 use crate::router::mysql::builtin::{self, Request};
 use crate::router::statement::{
@@ -34,7 +34,7 @@ pub fn token(bytes: &[u8]) {
         if let Ok(cut) = text.parse::<Cut>() {
             assert_eq!(cut.to_string().parse(), Ok(cut));
         }
-        drop((text.parse::<Tables>(), text.parse::<ExcludedColumns>(), Cursor::split(text)));
+        drop((text.parse::<Tables>(), text.parse::<ColumnList>(), Cursor::split(text)));
     }
     let cursor = URL_SAFE_NO_PAD.encode([bytes, &crc32fast::hash(bytes).to_be_bytes()].concat());
     drop(Cursor::split(&format!("a.{cursor}")));

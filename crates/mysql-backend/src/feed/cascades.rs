@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::definitions::CascadingKey;
 use super::shape::{Fields, TableShape};
-use super::{Definitions, ExcludedColumns, Tables, Warning};
+use super::{ColumnList, Definitions, Tables, Warning};
 use crate::schema::{Action, ForeignKey, TableName};
 
 const VERSIONED: &str = "a system-versioned table takes part in them";
@@ -67,7 +67,7 @@ pub(super) struct Cascade {
 /// One feed's view of the keys.
 pub(super) struct Cascades {
     tables: Tables,
-    excluded: ExcludedColumns,
+    excluded: ColumnList,
     /// The target of a SQL feed cascades by itself, if it gets the parent's changes.
     sql: bool,
     /// By parent. `None` until they are needed, and while they are unknown.
@@ -86,7 +86,7 @@ impl Key {
 }
 
 impl Cascades {
-    pub fn new(tables: Tables, excluded: ExcludedColumns, sql: bool) -> Cascades {
+    pub fn new(tables: Tables, excluded: ColumnList, sql: bool) -> Cascades {
         let (reaches, reported) = Default::default();
         Cascades { tables, excluded, sql, keys: None, reaches, used: None, reported }
     }

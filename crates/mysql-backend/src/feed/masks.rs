@@ -4,7 +4,7 @@ use plimsoll_node::config::MaskedColumns;
 
 use super::pattern::Pattern;
 use super::select::Entry;
-use super::{ExcludedColumns, HashKey};
+use super::{ColumnList, HashKey};
 use crate::schema::{ForeignKey, Table, TableName};
 
 /// Ends a refusal that names columns.
@@ -21,8 +21,8 @@ pub enum Mask<'a> {
 /// The columns whose values a reader must not get.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Masks {
-    pub excluded: ExcludedColumns,
-    hashed: ExcludedColumns,
+    pub excluded: ColumnList,
+    hashed: ColumnList,
     key: Option<HashKey>,
 }
 
@@ -37,7 +37,7 @@ impl Masks {
         if hashed.is_some() && key.is_none() {
             return Err(format!("hash_columns needs the header {}", HashKey::HEADER));
         }
-        let list = |text: Option<&str>| text.map_or(Ok(ExcludedColumns::default()), str::parse);
+        let list = |text: Option<&str>| text.map_or(Ok(ColumnList::default()), str::parse);
         Ok(Masks { excluded: list(excluded)?, hashed: list(hashed)?, key: hashed.and(key) })
     }
 
@@ -73,8 +73,8 @@ impl Masks {
     }
 
     /// Both lists as one.
-    pub(super) fn all(&self) -> ExcludedColumns {
-        ExcludedColumns(self.entries().cloned().collect())
+    pub(super) fn all(&self) -> ColumnList {
+        ColumnList(self.entries().cloned().collect())
     }
 
     /// The patterns of both lists for this table's columns.
@@ -84,7 +84,7 @@ impl Masks {
 
     /// A column in both lists is excluded.
     pub fn of(&self, (database, table): (&str, &str), column: &str) -> Option<Mask<'_>> {
-        let is_in = |list: &ExcludedColumns| {
+        let is_in = |list: &ColumnList| {
             list.of(database, table).iter().any(|it| it.matches_in_any_case(column))
         };
         if is_in(&self.excluded) {

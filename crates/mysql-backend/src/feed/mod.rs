@@ -24,6 +24,7 @@ pub mod binlog_start;
 mod cascades;
 mod catch_up;
 pub mod children;
+mod column_list;
 mod committed;
 pub mod comparison;
 mod cursor;
@@ -33,7 +34,6 @@ mod definitions;
 mod described;
 mod encoder;
 mod error;
-mod excluded;
 mod exposure;
 mod feeds;
 mod generated;
@@ -62,6 +62,7 @@ mod warning;
 mod xa;
 pub mod xa_branches;
 
+pub use column_list::ColumnList;
 pub use committed::{Committed, Step};
 pub use definitions::{
     Answer, Ask, Checker, Comparison, Definitions, HIDDEN_OBJECTS, Question, Tracked,
@@ -70,7 +71,6 @@ pub use definitions::{
 };
 pub use encoder::{Content, Encoder};
 pub use error::Error;
-pub use excluded::ExcludedColumns;
 pub use exposure::Columns;
 pub use feeds::{Feed, Feeds};
 pub use hash::HashKey;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use plimsoll_node::explain::{Code, Coded};
 
-use super::{Definitions, ExcludedColumns, Tables};
+use super::{ColumnList, Definitions, Tables};
 use crate::schema::{Ddl, Effect, IndexKind, Table, TableName};
 
 /// Kafka's limit.
@@ -36,7 +36,7 @@ pub(super) fn may_be_affected_by(ddl: &Ddl) -> bool {
 }
 
 /// Without a key, the messages of one row have no order.
-fn check_key(table: &Table, excluded: &ExcludedColumns) -> Result<(), Coded> {
+fn check_key(table: &Table, excluded: &ColumnList) -> Result<(), Coded> {
     let hidden = excluded.of(&table.name.database, &table.name.name);
     let primary = table.indexes.iter().filter(|index| index.kind == IndexKind::Primary);
     let mut columns = primary.flat_map(|index| &index.columns);
@@ -58,7 +58,7 @@ fn check_key(table: &Table, excluded: &ExcludedColumns) -> Result<(), Coded> {
 /// Two selected tables would share a topic, or one would lose its key.
 pub fn check(
     tables: &Tables,
-    excluded: &ExcludedColumns,
+    excluded: &ColumnList,
     definitions: &Definitions,
 ) -> Result<(), Coded> {
     let checked = definitions.in_recorded(|tracked| {

@@ -11,7 +11,7 @@ use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use super::choice::Wanted;
-use super::load::its_own;
+use super::setback::its_own;
 use crate::Error;
 use crate::connect::Session;
 use crate::layout::Layout;

@@ -7,7 +7,7 @@ use futures_util::future::try_join;
 use plimsoll_mysql_backend::feed::snapshot::export::{self, Export};
 use plimsoll_mysql_backend::seed::{Download, Rows};
 use plimsoll_node::config::PostgresConfig;
-use plimsoll_node::explain::{Code, Coded};
+use plimsoll_node::explain::Coded;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use wal::Lsn;
@@ -15,6 +15,7 @@ use wal::Lsn;
 use super::choice::{Choice, Wanted};
 use super::indexes::{self, Queue};
 use super::rows::Load;
+use super::setback::its_own;
 use super::snapshot::{Donor, Snapshot};
 use crate::Error;
 use crate::apply::dependents::Privileges;
@@ -285,13 +286,6 @@ impl Staged {
         }
         Ok(())
     }
-}
-
-/// Fails unless the error is about one table alone.
-pub(super) fn its_own(error: Error) -> Result<Coded, Error> {
-    let is_own = [Code::POSTGRES_VALUE, Code::POSTGRES_DIVERGED, Code::POSTGRES_REFUSED]
-        .contains(&error.code());
-    if is_own { Ok(error.coded()) } else { Err(error) }
 }
 
 /// Returns what follows the table of `rows`, or `None` if too much of it is left.

@@ -17,8 +17,9 @@ use tokio::time::{Instant, sleep};
 use wal::Lsn;
 
 use super::choice::{Wanted, allows_ranges, ancestors};
-use super::load::{Origin, Staged, its_own};
+use super::load::{Origin, Staged};
 use super::rows::Overwrite;
+use super::setback::its_own;
 use super::snapshot::Snapshot;
 use crate::Error;
 use crate::apply::replica::Partial;

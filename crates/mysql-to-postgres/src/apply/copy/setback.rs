@@ -6,12 +6,20 @@ use std::time::Duration;
 use plimsoll_node::explain::{Code, Coded};
 use tokio::time::Instant;
 
+use crate::Error;
 use crate::schema::TableName;
 
 /// After DDL or a write has spoiled a table's copy, the first and the longest pause.
 const CHANGED: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(10));
 /// The same after an error that somebody must resolve.
 const STOPPED: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
+
+/// Fails unless the error is about one table alone.
+pub(super) fn its_own(error: Error) -> Result<Coded, Error> {
+    let is_own = [Code::POSTGRES_VALUE, Code::POSTGRES_DIVERGED, Code::POSTGRES_REFUSED]
+        .contains(&error.code());
+    if is_own { Ok(error.coded()) } else { Err(error) }
+}
 /// Such a table is read for at most one part in so many of the time.
 const STOPPED_SHARE: u32 = 10;
 

@@ -8,12 +8,12 @@ use super::select::{ENTRIES_MAX, Entry};
 
 /// `db.table.column`, with `,` between. In each name, `*` stands for any characters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ExcludedColumns(pub(super) Vec<(Entry, Pattern)>);
+pub struct ColumnList(pub(super) Vec<(Entry, Pattern)>);
 
-impl FromStr for ExcludedColumns {
+impl FromStr for ColumnList {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<ExcludedColumns, String> {
+    fn from_str(text: &str) -> Result<ColumnList, String> {
         let one = |part: &str| {
             let split = part.trim().rsplit_once('.');
             let entry =
@@ -30,11 +30,11 @@ impl FromStr for ExcludedColumns {
                 "more than {ENTRIES_MAX} columns are listed: use * in their names"
             ));
         }
-        text.split(',').map(one).collect::<Result<_, _>>().map(ExcludedColumns)
+        text.split(',').map(one).collect::<Result<_, _>>().map(ColumnList)
     }
 }
 
-impl ExcludedColumns {
+impl ColumnList {
     /// In one spelling.
     pub(super) fn text(&self) -> String {
         let one =
@@ -55,11 +55,11 @@ mod tests {
 
     #[test]
     fn lists() {
-        let excluded: ExcludedColumns = "d.a.b.c, *.T*.x".parse().unwrap();
+        let excluded: ColumnList = "d.a.b.c, *.T*.x".parse().unwrap();
         assert_eq!(excluded.of("d", "a.b")[0].as_str(), "c");
         assert_eq!(excluded.of("e", "t1")[0].as_str(), "x");
         for bad in ["", "c", "t.c", "d.t.", "d..c", "d.t.c,", &["d.t.c"; 1001].join(",")] {
-            assert!(bad.parse::<ExcludedColumns>().is_err(), "{bad}");
+            assert!(bad.parse::<ColumnList>().is_err(), "{bad}");
         }
     }
 }
