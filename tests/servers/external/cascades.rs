@@ -96,6 +96,9 @@ async fn reading_and_refusals() -> Result<()> {
     ensure!(memchr::memmem::find(&stored, b"hush-hush").is_none(), "it has kept too much");
 
     // A new index cannot know the rows of an earlier cascade.
+    tail.restart_with(&command, "--until now")?;
+    tail.succeeds().await?;
+    tail.arguments.clone_from(&command);
     fs::remove_file(&file)?;
     server.run("DELETE FROM shop.root WHERE id = 3").await?;
     tail.start()?;

@@ -15,6 +15,8 @@ use crate::support::{Result, ensure};
 /// Their ids begin with 1.
 pub const BROKERS: i32 = 2;
 pub const PARTITIONS: i32 = 3;
+/// Otherwise the reader waits 30 s for a broker that has gone down.
+const READER: &str = r#"{"request_timeout_ms": 1500}"#;
 
 pub struct Kafka {
     reader: Script,
@@ -31,7 +33,7 @@ impl Kafka {
     pub fn start(tables: &[&str]) -> Result<Kafka> {
         let cluster = MockCluster::new(BROKERS)?;
         let mut arguments =
-            vec![cluster.bootstrap_servers(), PARTITIONS.to_string(), "{}".to_owned()];
+            vec![cluster.bootstrap_servers(), PARTITIONS.to_string(), READER.to_owned()];
         for topic in tables.iter().copied().map(topic) {
             cluster.create_topic(&topic, PARTITIONS, BROKERS)?;
             for partition in 0..PARTITIONS {

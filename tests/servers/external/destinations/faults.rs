@@ -43,7 +43,8 @@ const DDL: [&str; 5] = [
      ALTER TABLE shop.receipt ADD CONSTRAINT charged FOREIGN KEY (v) REFERENCES charge (id) ON DELETE CASCADE",
 ];
 /// A client with these notices sooner that a broker is back.
-const EAGER: &str = "reconnect.backoff.max.ms=200\nretry.backoff.max.ms=200\ntopic.metadata.refresh.interval.ms=1000";
+const EAGER: &str = "reconnect.backoff.max.ms=200\nretry.backoff.max.ms=200\ntopic.metadata.refresh.interval.ms=1000\n\
+                     socket.connection.setup.timeout.ms=1000";
 
 #[derive(Debug, Clone, Copy)]
 enum Fault {

@@ -118,7 +118,7 @@ async fn unlogged() -> Result<()> {
     server.run(&format!("{TABLES}; {child}; CREATE TABLE shop.`a b` (id INT PRIMARY KEY)")).await?;
     let mut tail = Job::tail("reader", server.port, &format!("--to {} --snapshot", kafka.url()))?;
     let (command, without_snapshot) = (tail.arguments.clone(), tail.arguments[..5].to_vec());
-    tail.fails_with("changes rows of shop.child that the server does not log").await?;
+    tail.fails_with("change rows of shop.child that the server does not log").await?;
     tail.restart_with(&command, "--report-statements")?;
     tail.fails_with("does not take --report-statements").await?;
     tail.restart_with(&command, "--exclude-tables shop.child --change-filters --until now")?;
