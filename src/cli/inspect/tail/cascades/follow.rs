@@ -19,6 +19,9 @@ use super::rows;
 use super::setup::Setup;
 use super::table::{CERTAIN, Link, NULL, Table};
 
+/// The table, its link, and how the entries of the rows begin.
+type Found = (Arc<Table>, Link, Vec<u8>);
+
 /// InnoDB refuses a statement that cascades through more than 15.
 const LEVELS_MAX: usize = 64;
 
@@ -85,8 +88,7 @@ impl Follow<'_> {
             .map(|()| true)
     }
 
-    /// The table, its link, and how the entries of the rows begin.
-    fn find(&self, cascade: Cascade<'_>) -> io::Result<Result<(Arc<Table>, Link, Vec<u8>), Why>> {
+    fn find(&self, cascade: Cascade<'_>) -> io::Result<Result<Found, Why>> {
         let (Cascade { child, key, old, level, .. }, lsn) = (cascade, self.cause.0.lsn);
         if let Some(why) = &child.unfit {
             return Ok(Err(Why::Unfit(why.clone())));
