@@ -15,9 +15,6 @@ use super::described::declared_key;
 use super::{Definitions, Mask, Shape, Tables, declared};
 use crate::schema::{Action, Change, Column, Ddl, Doubt, Kind, Origin, Table, TableName};
 
-/// From this version on, MySQL logs the rows that a foreign key changes.
-const LOGS_CASCADES: u32 = 90_600;
-
 /// The whole line.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(tag = "op", rename = "foreign_keys")]
@@ -174,11 +171,11 @@ impl Children {
         self.is_outdated = false;
         let context = feed.definitions.in_recorded(|tracked| {
             let it = tracked.context();
-            (it.mariadb, it.version, it.lower_case_names)
+            (it.mariadb, it.logs_cascades(), it.lower_case_names)
         });
-        let (mariadb, version, folds_names) = context.unwrap_or_default();
+        let (mariadb, logs_cascades, folds_names) = context.unwrap_or_default();
         let mut children =
-            if mariadb || version < LOGS_CASCADES { feed.children(mariadb) } else { Vec::new() };
+            if logs_cascades { Vec::new() } else { feed.children(mariadb) };
         for child in &mut children {
             let name = (&child.table.database, &child.table.name);
             child.is_read =

@@ -69,7 +69,10 @@ fn hide_in(text: &str, mut lexer: Lexer<'_>, scope: &Scope<'_>) -> String {
     // The constants so far, of which those from `clause` on stay unless that clause turns out to be concerned.
     let (mut hidden, mut clause) = (Vec::<Range<usize>>::new(), 0);
     let (mut is_concerned, mut depth, mut is_size) = (columns.is_none(), 0, false);
+    let mut end = 0;
     while let Some(token) = lexer.next() {
+        hidden.extend(line_comments(text, end..lexer.span().start));
+        end = if matches!(token, Token::Unclear(_)) { text.len() } else { lexer.span().end };
         let is_last = token.nest(&mut depth) <= level && token == Token::Symbol(b',');
         match token {
             Token::Unclear(_) => {
@@ -97,10 +100,11 @@ fn hide_in(text: &str, mut lexer: Lexer<'_>, scope: &Scope<'_>) -> String {
             hidden.truncate(clause);
         }
     }
+    hidden.extend(line_comments(text, end..text.len()));
     hidden.truncate(if is_concerned { hidden.len() } else { clause });
     let (mut shown, mut done) = (String::new(), 0);
     for span in hidden {
-        let is_comment = text.get(span.start..).is_some_and(|rest| rest.starts_with("/*"));
+        let is_comment = text.get(span.start..).is_some_and(|rest| rest.starts_with(['/', '#', '-']));
         let other = if is_comment { "/* hidden */" } else { HIDDEN };
         shown.extend([text.get(done..span.start).unwrap_or_default(), other]);
         done = span.end;
@@ -108,9 +112,21 @@ fn hide_in(text: &str, mut lexer: Lexer<'_>, scope: &Scope<'_>) -> String {
     shown + text.get(done..).unwrap_or_default()
 }
 
+/// Those between two tokens, which the lexer skips.
+fn line_comments(text: &str, gap: Range<usize>) -> Option<Range<usize>> {
+    Some(gap.start + text.get(gap.clone())?.find(['#', '-'])?..gap.end)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn comments_go_too() {
+        let sql = "DELETE /* 4111 */ FROM t # 4111\n -- 4111\nWHERE a=-b -- 4111";
+        let shown = hide_in(sql, Lexer::logged(sql.as_bytes()), &Scope::Everywhere);
+        assert_eq!(shown, "DELETE /* hidden */ FROM t /* hidden */WHERE a=-b /* hidden */");
+    }
 
     #[test]
     fn only_the_constants_of_masked_columns_go() {
