@@ -26,7 +26,7 @@ const SECRET: &str = "s3cret";
 const FILTERS: &str =
     "--exclude-tables shop.private --exclude-columns shop.*.x_* --hash-columns shop.*.h_*";
 /// A type, its value for the number `#`, and the bytes of its column `?` that are hashed.
-const TYPES: [(&str, &str, &str); 12] = [
+const TYPES: [(&str, &str, &str); 19] = [
     ("INT", "(# * 7919) % 999 - 50", "?"),
     ("BIGINT UNSIGNED", "18446744073709551615 - #", "?"),
     ("DECIMAL(9,3)", "# / 8 - 2", "?"),
@@ -39,6 +39,17 @@ const TYPES: [(&str, &str, &str); 12] = [
     ("ENUM('a','b','c')", "1 + # % 3", "?"),
     ("DATE", "'2020-02-27' + INTERVAL # DAY", "?"),
     ("DATETIME(3)", "'2020-02-27' + INTERVAL # * 1001000 MICROSECOND", "REPLACE(?, ' ', 'T')"),
+    ("FLOAT", "# / 4 - 3", "?"),
+    ("TIME(2)", "SEC_TO_TIME(# * 100.25 - 900)", "?"),
+    (
+        "TIMESTAMP NULL",
+        "FROM_UNIXTIME(1e9 + #)",
+        "DATE_FORMAT(CONVERT_TZ(?, @@time_zone, '+00:00'), '%Y-%m-%dT%TZ')",
+    ),
+    ("BIT(9)", "# * 7 % 512", "LPAD(BIN(?), 9, '0')"),
+    ("SET('a','b','c')", "# % 8", "?"),
+    ("JSON", "JSON_OBJECT('s3cret', #)", "?"),
+    ("POINT", "POINT(#, 0.5)", "?"),
 ];
 /// Each table, and the type of `h_id`.
 const TABLES: [(&str, &str); 3] =

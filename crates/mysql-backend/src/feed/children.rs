@@ -174,8 +174,7 @@ impl Children {
             (it.mariadb, it.logs_cascades(), it.lower_case_names)
         });
         let (mariadb, logs_cascades, folds_names) = context.unwrap_or_default();
-        let mut children =
-            if logs_cascades { Vec::new() } else { feed.children(mariadb) };
+        let mut children = if logs_cascades { Vec::new() } else { feed.children(mariadb) };
         for child in &mut children {
             let name = (&child.table.database, &child.table.name);
             child.is_read =

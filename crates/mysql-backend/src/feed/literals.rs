@@ -104,7 +104,8 @@ fn hide_in(text: &str, mut lexer: Lexer<'_>, scope: &Scope<'_>) -> String {
     hidden.truncate(if is_concerned { hidden.len() } else { clause });
     let (mut shown, mut done) = (String::new(), 0);
     for span in hidden {
-        let is_comment = text.get(span.start..).is_some_and(|rest| rest.starts_with(['/', '#', '-']));
+        let is_comment =
+            text.get(span.start..).is_some_and(|rest| rest.starts_with(['/', '#', '-']));
         let other = if is_comment { "/* hidden */" } else { HIDDEN };
         shown.extend([text.get(done..span.start).unwrap_or_default(), other]);
         done = span.end;
