@@ -152,7 +152,6 @@ impl Encoder {
         let token = Token { cluster: log.records.local.cluster(), epoch: step.epoch, timestamp };
         let envelope = Envelope::new(self.token_text(&token), lsn, timestamp, one);
         self.definitions.advance(lsn);
-        self.shaping.exposure.check_keys(&self.tables, lsn)?;
         if changes.has_dml() && !self.report_statements {
             log.changes(step)?.map_or(Ok(()), |again| self.refuse_statements(again, &envelope))?;
         }
@@ -299,6 +298,7 @@ impl Encoder {
         out: &mut Out<'_>,
     ) -> Result<(), Error> {
         // Not before a record's DDL: the definitions would be loaded with its effects.
+        self.shaping.exposure.check_keys(&self.tables, current.envelope.lsn)?;
         if std::mem::take(&mut self.children.is_outdated) {
             self.describe_cascades(current.token.cluster, current.place(), None, out)?;
         }
@@ -347,6 +347,7 @@ impl Encoder {
             self.refuse_unknown_cascades(lsn)?;
             let mut ddl = Ddl::of(database, text, event);
             self.shaping.exposure.follow(&ddl);
+            self.shaping.exposure.check_keys(&self.tables, lsn)?;
             if is_wanted {
                 ddl.changes_rows |= rewrite.values;
                 if topics && topics::may_be_affected_by(&ddl) {

@@ -62,7 +62,7 @@ impl Exposure {
         }
     }
 
-    /// Fails if a foreign key of a selected table cascades by a hashed column. Call before each transaction.
+    /// Fails if a foreign key of a selected table cascades by a hashed column. Call before each row, and after DDL.
     pub fn check_keys(&mut self, tables: &Tables, lsn: Lsn) -> Result<(), Error> {
         if self.has_checked_keys || self.masks.key().is_none() {
             return Ok(());

@@ -73,6 +73,11 @@ fn hide_in(text: &str, mut lexer: Lexer<'_>, scope: &Scope<'_>) -> String {
     while let Some(token) = lexer.next() {
         hidden.extend(line_comments(text, end..lexer.span().start));
         end = if matches!(token, Token::Unclear(_)) { text.len() } else { lexer.span().end };
+        let token = match token {
+            // The lexer gives numbers as words.
+            Token::Word(word @ [b'0'..=b'9', ..]) if !is_masked(word) => Token::Number(word),
+            other => other,
+        };
         let is_last = token.nest(&mut depth) <= level && token == Token::Symbol(b',');
         match token {
             Token::Unclear(_) => {
@@ -107,7 +112,11 @@ fn hide_in(text: &str, mut lexer: Lexer<'_>, scope: &Scope<'_>) -> String {
         let is_comment =
             text.get(span.start..).is_some_and(|rest| rest.starts_with(['/', '#', '-']));
         let other = if is_comment { "/* hidden */" } else { HIDDEN };
-        shown.extend([text.get(done..span.start).unwrap_or_default(), other]);
+        match text.get(done..span.start).unwrap_or_default() {
+            // It is the fraction of the last one.
+            "." if done > 0 => {}
+            between => shown.extend([between, other]),
+        }
         done = span.end;
     }
     shown + text.get(done..).unwrap_or_default()
