@@ -177,9 +177,11 @@ impl<S: Sink> Tail<S> {
             }
             self.flush()?;
             if self.sink.backlog() == Backlog::Stalled {
-                return Ok(End::Lost(
-                    "the snapshot is closed while the destination confirms nothing".to_owned(),
-                ));
+                // Said here, since the next flush waits for the destination.
+                let why = "the snapshot is closed while the destination confirms nothing";
+                self.note(why);
+                self.complained = true;
+                return Ok(End::Lost(why.to_owned()));
             }
         }
         match unfinished {
