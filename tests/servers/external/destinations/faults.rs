@@ -44,7 +44,7 @@ const DDL: [&str; 5] = [
 ];
 /// A client with these notices sooner that a broker is back.
 const EAGER: &str = "reconnect.backoff.max.ms=200\nretry.backoff.max.ms=200\ntopic.metadata.refresh.interval.ms=1000\n\
-                     socket.connection.setup.timeout.ms=1000";
+                     socket.connection.setup.timeout.ms=1000\nsocket.timeout.ms=3000";
 
 #[derive(Debug, Clone, Copy)]
 enum Fault {
