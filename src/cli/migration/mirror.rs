@@ -124,11 +124,11 @@ pub fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         .then(|| StateDir::open(&path))
         .transpose()?;
     target.config.masked = args.filters.masked.clone();
+    check_tables(&args, &entries, &source, &remembered)?;
     let copy = block_on(target.existing_copy())?;
     if let Some(state) = &state {
         from::apply(args.from.as_ref(), (state, &source), (&mut target, &copy))?;
     }
-    check_tables(&args, &entries, &source, &remembered)?;
     block_on(columns::check(&args.filters, &masks, (&source, &target.config), &copy))?;
     let choice = (target.owner.is_none(), args.filters.allow_missing);
     let has_open_types =

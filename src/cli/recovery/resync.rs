@@ -61,7 +61,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     confirm(args.yes, "Go ahead?", "--yes")?;
 
     let () = agents.post(source, PATH, &())?;
-    wait_for_capture(&args.coordinator, status.epoch)?;
+    // An epoch that is still starting may take the request.
+    wait_for_capture(&args.coordinator, status.epoch.filter(|_| status.complete))?;
     say("The log continues.")?;
     let options = SeedOptions { overwrite: true, ..SeedOptions::default() };
     let mut is_complete = true;
@@ -81,7 +82,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// `epoch` is the last one before the request.
+/// `epoch` is the one that ran at the request, if any did.
 fn wait_for_capture(coordinator: &CoordinatorAddress, epoch: Option<u32>) -> anyhow::Result<()> {
     let (api, began) = (Api::new(coordinator.clone())?, Instant::now());
     loop {

@@ -41,6 +41,16 @@ fn history(kafka: &Kafka, id: u64) -> Result<String> {
         .join(" "))
 }
 
+/// It waits, since a copy can be equal before the reader has the messages of a row that is gone again.
+async fn histories(kafka: &Kafka, ids: [u64; 3], expected: [&str; 3]) -> Result<()> {
+    wait::until("the keys have their messages", SOON, async || {
+        let found = ids.iter().map(|id| history(kafka, *id)).collect::<Result<Vec<_>>>()?;
+        ensure!(found == expected, "{found:?}");
+        Ok(())
+    })
+    .await
+}
+
 async fn messages_and_refusals() -> Result<()> {
     let (kafka, server) =
         (Kafka::start(&["t", "caf_", "keyless"])?, Server::start(Kind::Mariadb, 1, "").await?);
@@ -64,8 +74,8 @@ async fn messages_and_refusals() -> Result<()> {
     for table in ["t", "café"] {
         equals(&server, &kafka, &tail, table).await?;
     }
-    let found = [history(&kafka, 1)?, history(&kafka, 2)?, history(&kafka, 100)?];
-    ensure!(found == ["insert update delete -", "insert update delete -", "insert"], "{found:?}");
+    let deleted = "insert update delete -";
+    histories(&kafka, [1, 2, 100], [deleted, deleted, "insert"]).await?;
     wait::until("the row without a key", SOON, async || {
         let all = kafka.messages("keyless")?;
         ensure!(matches!(&all[..], [one] if one["key"] == Value::Null && one["value"]["after"]["v"] == 1), "{all:?}");
@@ -95,8 +105,7 @@ async fn messages_and_refusals() -> Result<()> {
     fs::write(&file, "\u{feff}# Saved on Windows\r\nacks = all\r\nmax.request.size: 2000000\r\n")?;
     tail.restart_with(&command, &format!("--kafka-config {}", file.display()))?;
     equals(&server, &kafka, &tail, "t").await?;
-    let found = [history(&kafka, 200)?, history(&kafka, 300)?, history(&kafka, 301)?];
-    ensure!(found == ["insert", "insert delete -", "insert"], "{found:?}");
+    histories(&kafka, [200, 300, 301], ["insert", "insert delete -", "insert"]).await?;
     tail.stop(Signal::Kill).await?;
 
     // A run with --until ends only when its messages are confirmed.
