@@ -44,7 +44,8 @@ const IGNORED: [&str; 15] = [
 /// An error has a line's number, and no secret.
 pub(super) fn of(all: &[Property]) -> Result<ClientConfig, String> {
     let mut config = ClientConfig::new();
-    config.set("client.id", "plimsoll");
+    // A topic has no leader for so long if a broker goes down while it is asked for one. Java's client waits as long.
+    config.set("client.id", "plimsoll").set("socket.timeout.ms", "30000");
     for property in all {
         let at_line = |why: String| format!("line {}: {why}", property.line);
         for (key, value) in translated(property, all).map_err(at_line)? {
