@@ -25,7 +25,7 @@ enum Profile {
     Zones,
     /// A round trip of 1 ms, and each flush 1 ms slower.
     Cloud,
-    /// Replicas apply on the source's cores. Also against durable semi-sync.
+    /// Replicas apply on the source's cores.
     SharedHost,
     /// The same host, against Plimsoll without TLS.
     Tls,

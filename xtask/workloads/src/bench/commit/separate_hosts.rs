@@ -19,7 +19,8 @@ use crate::cluster::{Cluster, processor_of};
 
 /// New clusters use TLS.
 const OURS: Side = Side::Ours;
-const NATIVE: Side = Side::SemiSync;
+/// The aims are against the first. The second is as durable as we are.
+const NATIVE: [Side; 2] = [Side::SemiSync, Side::SemiSyncFlushed];
 const UNIFORM: &[&str] = &["--rand-type=uniform"];
 const CPU: &str = "three agents' CPU per commit";
 const WAKE_UPS: &str = "idle wake-ups a second, three agents and a coordinator";
@@ -37,8 +38,9 @@ impl Hosts {
     pub async fn compare(&self, bench: Bench, report: &mut Report) -> Result<()> {
         // With slow flushes, the aims are for quorum durability.
         let aimed = if self.flush.is_zero() { OURS } else { Side::QuorumDurability };
-        let mut sides = vec![aimed, OURS, NATIVE];
+        let mut sides = vec![aimed, OURS];
         sides.dedup();
+        sides.extend(NATIVE);
         sides.extend(self.measures_cost().then_some(Side::Released));
         for run in 1..=bench.runs {
             for &side in &sides {
@@ -47,9 +49,11 @@ impl Hosts {
             }
         }
         for (threads, aim) in THREADS.into_iter().zip(self.aims) {
-            for &side in sides.iter().filter(|side| **side != NATIVE) {
+            for &side in sides.iter().filter(|side| !NATIVE.contains(side)) {
                 let aim = if side == aimed { Aim::AtLeast(aim) } else { Aim::None };
-                report.compare(&self.figure(threads), side.name(), NATIVE.name(), aim)?;
+                for (peer, aim) in NATIVE.into_iter().zip([aim, Aim::None]) {
+                    report.compare(&self.figure(threads), side.name(), peer.name(), aim)?;
+                }
             }
             if self.measures_cost() {
                 let aim = if threads <= 16 { Aim::AtMost(0.65) } else { Aim::None };
@@ -77,7 +81,7 @@ impl Hosts {
     }
 
     async fn run(&self, bench: Bench, side: Side, report: &mut Report) -> Result<()> {
-        let mut delays = Delays::build()?;
+        let (mut delays, is_native) = (Delays::build()?, NATIVE.contains(&side));
         let running = side.start_with(bench, None, &delays.environment()).await?;
         let (cluster, source, replicas) =
             (running.cluster(), running.source()?, running.replicas()?);
@@ -85,19 +89,19 @@ impl Hosts {
         running.create_schema().await?;
         load(bench, &source, 1).prepare().await?;
         running.caught_up().await?;
-        if self.measures_cost() && side != NATIVE {
+        if self.measures_cost() && !is_native {
             report.add(side.name(), WAKE_UPS, "", idle_wake_ups(cluster, bench.size(5, 1)).await?);
         }
 
-        match side {
+        match is_native {
             _ if self.round_trip.is_zero() => {}
-            NATIVE => delays.add_link(source.port, self.round_trip).map(drop)?,
-            _ => delays.add_member_links(cluster, self.round_trip)?,
+            true => delays.add_link(source.port, self.round_trip).map(drop)?,
+            false => delays.add_member_links(cluster, self.round_trip)?,
         }
         let mut locks = Vec::new();
-        match side {
-            NATIVE => native::receive_only(bench.flavor, &source, &replicas).await?,
-            _ => locks = restart_agents_and_block_appliers(&running).await?,
+        match is_native {
+            true => native::receive_only(bench.flavor, &source, &replicas).await?,
+            false => locks = restart_agents_and_block_appliers(&running).await?,
         }
         delays.set_disk(Disk::Flush, self.flush)?;
         for threads in THREADS {
@@ -108,7 +112,7 @@ impl Hosts {
         for lock in locks {
             lock.disconnect().await?;
         }
-        for replica in replicas.iter().filter(|_| side == NATIVE) {
+        for replica in replicas.iter().filter(|_| is_native) {
             native::flush_commits(replica, false).await?;
             native::start(bench.flavor, replica).await?;
         }
@@ -127,7 +131,7 @@ impl Hosts {
     ) -> Result<()> {
         let source = running.source()?;
         let (load, name, what) = (load(bench, &source, threads), side.name(), self.figure(threads));
-        let has_agents = side != NATIVE;
+        let has_agents = !NATIVE.contains(&side);
         let agents_cpu = || -> Result<Duration> {
             let servers = running.cluster().servers()?.into_iter().filter(|_| has_agents);
             servers.map(|server| processor_of(server.agent.pid)).sum()
