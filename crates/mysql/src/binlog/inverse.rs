@@ -1,5 +1,7 @@
 //! Inverts rows events, to undo their changes.
 
+use bytes::Bytes;
+
 use super::rebuild::rebuild;
 use super::{Checksum, Error, Event, EventKind, RowsEvent, TableMap};
 
@@ -12,15 +14,7 @@ use super::{Checksum, Error, Event, EventKind, RowsEvent, TableMap};
 /// # Errors
 /// Those of [`RowsEvent::decode`] and [`RowsEvent::walk`]. A compressed event must be expanded first.
 pub fn inverse(event: &Event, table: &TableMap, on: Checksum) -> Result<Option<Event>, Error> {
-    let body = event.body(on)?;
-    let rows = RowsEvent::decode(event.header.kind, body)?;
-    let kind = match event.header.kind {
-        EventKind::WRITE_ROWS_V1 => EventKind::DELETE_ROWS_V1,
-        EventKind::DELETE_ROWS_V1 => EventKind::WRITE_ROWS_V1,
-        EventKind::WRITE_ROWS => EventKind::DELETE_ROWS,
-        EventKind::DELETE_ROWS => EventKind::WRITE_ROWS,
-        update => update,
-    };
+    let rows = RowsEvent::decode(event.header.kind, event.body(on)?)?;
     if !rows.is_whole(table) {
         return Ok(None);
     }
@@ -30,9 +24,31 @@ pub fn inverse(event: &Event, table: &TableMap, on: Checksum) -> Result<Option<E
         offset += first.len() + second.len();
     }
     images.reverse();
+    Event::new(rebuild(event, &rows, inverted(rows), &images, on)?).map(Some)
+}
+
+/// As [`inverse`], for only the row that begins at `offset`. The result ends its statement.
+pub(crate) fn inverse_of_row(
+    event: &Event,
+    (table, offset): (&TableMap, usize),
+    on: Checksum,
+) -> Result<Option<Bytes>, Error> {
+    let rows = RowsEvent::decode(event.header.kind, event.body(on)?)?;
+    let images = rows.row_images(table, offset, |_| {})?.filter(|_| rows.is_whole(table));
+    let mut back = inverted(rows);
+    back.flags |= RowsEvent::STATEMENT_END;
+    images.map(|[first, second]| rebuild(event, &rows, back, &[second, first], on)).transpose()
+}
+
+fn inverted(rows: RowsEvent<'_>) -> RowsEvent<'_> {
+    let kind = match rows.kind {
+        EventKind::WRITE_ROWS_V1 => EventKind::DELETE_ROWS_V1,
+        EventKind::DELETE_ROWS_V1 => EventKind::WRITE_ROWS_V1,
+        EventKind::WRITE_ROWS => EventKind::DELETE_ROWS,
+        EventKind::DELETE_ROWS => EventKind::WRITE_ROWS,
+        update => update,
+    };
     let dropped = RowsEvent::STATEMENT_END | RowsEvent::RELAXED_UNIQUE_CHECKS;
     let flags = rows.flags & !dropped | RowsEvent::NO_FOREIGN_KEY_CHECKS;
-    let (present, present_after) = (rows.present_after, rows.present);
-    let inverted = RowsEvent { kind, flags, present, present_after, ..rows };
-    Event::new(rebuild(event, &rows, inverted, &images, on)?).map(Some)
+    RowsEvent { kind, flags, present: rows.present_after, present_after: rows.present, ..rows }
 }

@@ -53,6 +53,7 @@ pub use gtid_event::{MariadbGtidEvent, MysqlGtidEvent};
 pub use gtid_set::GtidState;
 pub use gtid_set::{BadGtidSet, GtidSet, MariadbGtidList, MysqlGtidSet};
 pub use inverse::inverse;
+pub(crate) use inverse::inverse_of_row;
 pub use kind::EventKind;
 pub use payload::expand_payload;
 pub(crate) use payload::{Payload, build_payload};

@@ -47,7 +47,7 @@ pub use statement_text::THREAD_SPECIFIC;
 pub use table::{Column, Detail, Dialect, Table};
 pub use temporal::{clock, day};
 pub use text::Text;
-pub use transaction::{Change, Changes, Operation, Row, RowChange, TableCache, xid};
+pub use transaction::{Change, Changes, Operation, Row, RowChange, Surveyed, TableCache, xid};
 pub use value::Value;
 
 /// A compressed event may not expand beyond the size that the source could have held.

@@ -129,6 +129,11 @@ impl Table {
         self.map.nullable.get(column / 8).map(|bits| (bits >> (column % 8)) & 1 == 1)
     }
 
+    /// Whether the table map says that the table has triggers. Only MariaDB's does.
+    pub fn has_logged_triggers(&self) -> bool {
+        self.map.flags & (1 << 14) != 0
+    }
+
     /// `database.table`, for messages.
     pub fn display(&self) -> String {
         format!("{}.{}", self.database, self.name)

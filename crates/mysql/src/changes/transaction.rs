@@ -12,8 +12,9 @@ use super::statement::{excerpt, is_dml, query_body};
 use super::{DeclaredColumns, Dialect, EXPANDED_MAX, Error, Table, Value, statement_text};
 use crate::binlog::reader::Reader;
 use crate::binlog::{
-    Checksum, Event, EventKind, Events, Image, QueryEvent, QueryRole, RowsEvent, TableMap,
-    XaPrepare, events, expand_compressed, expand_payload, is_compressed, xid_of_statement,
+    Checksum, Event, EventHeader, EventKind, Events, Image, QueryEvent, QueryRole, RowsEvent,
+    TableMap, XaPrepare, build_event, events, expand_compressed, expand_payload, inverse_of_row,
+    is_compressed, xid_of_statement,
 };
 use crate::provider;
 
@@ -73,6 +74,17 @@ impl Serialize for Row {
     }
 }
 
+/// A part of a transaction, for [`Changes::survey`].
+#[derive(Debug)]
+pub enum Surveyed<'a> {
+    /// The statement whose rows follow, in the client's character set.
+    Annotation(&'a [u8]),
+    /// So many rows.
+    Rows(&'a Table, Operation, usize),
+    /// A [`Change::Statement`].
+    Statement(&'a Change),
+}
+
 /// The changes of a transaction, in order. The iterator ends after an error.
 ///
 /// An XA PREPARE yields the changes that its XA COMMIT makes visible, so a consumer of committed changes reads them at
@@ -86,6 +98,8 @@ pub struct Changes {
     tables: TableCache,
     /// The rows event that is being walked through, its table, and where its next row begins.
     rows: Option<(Event, Arc<Table>, usize)>,
+    /// Where its last row begins.
+    last_row: usize,
     /// Row events so far.
     row_events: u64,
     /// `None` if the transaction could not be read ahead.
@@ -153,6 +167,7 @@ impl Changes {
             events: Vec::new(),
             tables: TableCache::default(),
             rows: None,
+            last_row: 0,
             row_events: 0,
             outline: None,
             report_statements: false,
@@ -212,28 +227,66 @@ impl Changes {
         std::mem::take(&mut self.tables)
     }
 
+    /// Shows the remaining parts of the transaction to `visit`, without decoding any value.
+    pub fn survey(&mut self, mut visit: impl FnMut(Surveyed<'_>)) -> Result<(), Error> {
+        let checksum = self.dialect.checksum;
+        while let Some(event) = self.next_event()? {
+            match (event.header.kind, event.body(checksum)?) {
+                // MySQL's begins with a length that may be cut.
+                (EventKind::ANNOTATE_ROWS, text) | (EventKind::ROWS_QUERY, [_, text @ ..]) => {
+                    visit(Surveyed::Annotation(text));
+                }
+                _ => {}
+            }
+            if let Some(statement) = self.event(event)? {
+                visit(Surveyed::Statement(&statement));
+            }
+            if let Some((event, table, _)) = self.rows.take() {
+                let rows = RowsEvent::decode(event.header.kind, event.body(checksum)?)?;
+                visit(Surveyed::Rows(&table, operation(rows.kind), rows.walk(&table.map, |_| {})?));
+            }
+        }
+        Ok(())
+    }
+
+    /// The raw table map and rows event that undo the last change. `None` unless that was a row with whole images.
+    pub fn inverse_of_last(&self) -> Result<Option<Vec<u8>>, Error> {
+        let Some((event, table, _)) = &self.rows else { return Ok(None) };
+        let (checksum, id) = (self.dialect.checksum, table.id());
+        let (map, _) = self.tables.0.get(&id).ok_or(crate::binlog::Error::NoTableMap(id))?;
+        let header = EventHeader { kind: EventKind::TABLE_MAP, ..event.header };
+        let map = build_event(&header, &[&map[..]], checksum)?;
+        let row = inverse_of_row(event, (&table.map, self.last_row), checksum)?;
+        Ok(row.map(|row| [&map[..], &row[..]].concat()))
+    }
+
     fn step(&mut self) -> Result<Option<Change>, Error> {
         loop {
             if let Some((event, table, offset)) = &mut self.rows {
+                self.last_row = *offset;
                 match row(event, self.dialect.checksum, table, offset)? {
                     Some(change) => return Ok(Some(Change::Row(change))),
                     None => self.rows = None,
                 }
             }
+            let Some(event) = self.next_event()? else { return Ok(None) };
+            if let Some(change) = self.event(event)? {
+                return Ok(Some(change));
+            }
+        }
+    }
+
+    #[inline]
+    fn next_event(&mut self) -> Result<Option<Event>, Error> {
+        loop {
             let Some(innermost) = self.events.last_mut() else {
                 let Some(piece) = self.more.0.next() else { return Ok(None) };
                 self.events.push(events(&piece?));
                 continue;
             };
             match innermost.next() {
-                None => {
-                    self.events.pop();
-                }
-                Some(event) => {
-                    if let Some(change) = self.event(event?)? {
-                        return Ok(Some(change));
-                    }
-                }
+                None => drop(self.events.pop()),
+                Some(event) => return Ok(Some(event?)),
             }
         }
     }
@@ -349,6 +402,14 @@ impl Changes {
     }
 }
 
+fn operation(kind: EventKind) -> Operation {
+    match kind {
+        kind if kind.is_update_rows() => Operation::Update,
+        kind if kind.is_delete_rows() => Operation::Delete,
+        _ => Operation::Insert,
+    }
+}
+
 /// The row of `event` that begins at `offset`, which then points to the next one.
 fn row(
     event: &Event,
@@ -357,11 +418,7 @@ fn row(
     offset: &mut usize,
 ) -> Result<Option<RowChange>, Error> {
     let rows = RowsEvent::decode(event.header.kind, event.body(checksum)?)?;
-    let operation = match rows.kind {
-        kind if kind.is_update_rows() => Operation::Update,
-        kind if kind.is_delete_rows() => Operation::Delete,
-        _ => Operation::Insert,
-    };
+    let operation = operation(rows.kind);
     let image = |exists: bool| {
         exists.then(|| Row {
             table: Arc::clone(table),

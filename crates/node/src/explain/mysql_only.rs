@@ -15,6 +15,7 @@ pub enum MysqlOnly {
     Restore,
     Router,
     Statements,
+    Undo,
     Verify,
 }
 
@@ -59,9 +60,10 @@ impl MysqlOnly {
                 "remove [router], and let clients list all servers with target_session_attrs=read-write, or use /v1/role",
             ),
             MysqlOnly::Statements => (
-                "a search for statements",
+                "a search for statements or rows",
                 "WAL has no SQL text. Search by --time or --wal-location, or use pg_waldump",
             ),
+            MysqlOnly::Undo => ("`plimsoll log undo`", "use PostgreSQL's point-in-time recovery"),
             MysqlOnly::Verify => (
                 "`plimsoll verify`",
                 "standbys are physical copies; check them with pg_amcheck and data checksums",
