@@ -15,7 +15,10 @@ use crate::support::{Context, Result, Signal, TEST_MAX, ensure, in_turn, wait};
 
 const FILE: &str = "cascades-tail.redb";
 
-super::on_each_kind!(text_is_compared_as_by_the_server_long);
+super::on_each_kind!(
+    text_is_compared_as_by_the_server_long,
+    a_row_with_two_ways_is_right_or_refused_long
+);
 
 #[test]
 fn the_index_is_read_when_it_is_needed_and_each_refusal_has_a_remedy() {
@@ -25,6 +28,11 @@ fn the_index_is_read_when_it_is_needed_and_each_refusal_has_a_remedy() {
 #[test]
 fn an_interrupted_snapshot_leaves_no_deleted_rows() {
     in_turn("mariadb", TEST_MAX, Box::pin(interrupted()));
+}
+
+#[test]
+fn a_backlog_that_fills_the_disk_stops_the_reading_long() {
+    in_turn("mariadb", TEST_MAX, Box::pin(full_disk()));
 }
 
 /// Each table has the key `id`, and the column `v`. Of a row that it never got, a consumer has nothing or a tombstone.
@@ -158,13 +166,91 @@ async fn interrupted() -> Result<()> {
                 DELETE FROM shop.b WHERE id > 1",
         )
         .await?;
-    tail.arguments.push("--until=now".to_owned());
+    let (command, file) = (tail.arguments.clone(), tail.state()?.join(FILE));
+    fs::rename(&file, tail.path(FILE))?;
     tail.start()?;
+    tail.fails_with("lacks the rows of 'shop.a,shop.c' that the interrupted snapshot").await?;
+    fs::rename(tail.path(FILE), &file)?;
+    tail.restart_with(&command, "--until=now")?;
     tail.succeeds().await?;
     for table in ["a", "b", "c"] {
         equals(&server, &tail, table, &got).await?;
     }
+    Box::pin(lost_in_snapshot(&server, &mut tail, &command)).await
+}
+
+/// The same in a snapshot of single tables, before its first checkpoint is stored.
+async fn lost_in_snapshot(server: &Server, tail: &mut Job, command: &[String]) -> Result<()> {
+    server.run("USE shop; ALTER TABLE a ADD pad LONGTEXT").await?;
+    server.run("USE shop; INSERT INTO d VALUES (1); INSERT INTO c VALUES (1, 1); INSERT INTO a (id, v) VALUES (1, 1); \
+                UPDATE a SET pad = REPEAT('x', 100000)").await?;
+    tail.restart_with(command, "--until=now")?;
+    tail.succeeds().await?;
+    tail.arguments = [command, &["--snapshot-tables=shop.a".to_owned()]].concat();
+    let mut lines = BufReader::new(tail.start_piped()?).lines();
+    lines.next().context("no row")??;
+    tail.stop(Signal::Kill).await?;
+    server.run("DELETE FROM shop.d WHERE id = 1").await?;
+    fs::remove_file(tail.state()?.join(FILE))?;
+    tail.start()?;
+    tail.fails_with("that the interrupted snapshot").await?;
+    let advice = |option| Ok::<_, anyhow::Error>(remedy(tail, option)?.replace('\'', ""));
+    let (first, second) = (advice("--exclude-tables")?, advice("--snapshot-tables")?);
+    tail.restart_with(command, first.split(". ").next().unwrap_or_default())?;
+    tail.succeeds().await?;
+    let earlier = tail.lines()?.len();
+    tail.restart_with(command, &format!("{second} --until now"))?;
+    tail.succeeds().await?;
+    server.run("DELETE FROM shop.c WHERE id = 2").await?;
+    tail.restart_with(command, "--until=now")?;
+    tail.succeeds().await?;
+    let read = consumed(&tail.changes()?[earlier..], "a").into_values().flatten();
+    let selected = server.rows("SELECT id, v FROM shop.a").await?;
+    ensure!(BTreeSet::from_iter(read) == BTreeSet::from_iter(selected), "{}", tail.said());
     Ok(())
+}
+
+async fn full_disk() -> Result<()> {
+    let server = Server::start(Kind::Mariadb, 1, "").await?;
+    server.run("CREATE DATABASE shop; USE shop; CREATE TABLE root (id INT PRIMARY KEY, v INT); CREATE TABLE a LIKE root; \
+                CREATE TABLE noise (b BLOB); INSERT INTO a VALUES (1, NULL)").await?;
+    let mut tail = Job::tail(
+        "reader",
+        server.port,
+        "--format debezium --tables shop.root,shop.a --until now",
+    )?;
+    tail.succeeds().await?;
+    let fill = "INSERT INTO noise SELECT RANDOM_BYTES(1024) FROM seq_1_to_2048;".repeat(30);
+    server.run(&format!(
+        "USE shop; ALTER TABLE a ADD FOREIGN KEY (v) REFERENCES root (id) ON DELETE CASCADE; {fill} INSERT INTO root VALUES (7, 7)"
+    )).await?;
+    tail.start_on_disk("64m")?;
+    // An attempt waits a minute for the log.
+    let words = "add --exclude-tables shop.a --change-filters";
+    wait::until(words, 2 * SOON, async || tail.says(words).await).await?;
+    tail.fails_with("does not fit on the disk").await?;
+    tail.restart_with(&tail.arguments.clone(), "--exclude-tables shop.a --change-filters")?;
+    tail.succeeds().await?;
+    equals(&server, &tail, "root", &[]).await
+}
+
+/// One key deletes the row, and the other sets it to NULL. MySQL 5.7.20 keeps it.
+async fn a_row_with_two_ways_is_right_or_refused_long(kind: Kind) -> Result<()> {
+    let server = Server::start(kind, 1, "").await?;
+    server.run("CREATE DATABASE shop; USE shop; CREATE TABLE root (id INT PRIMARY KEY); INSERT INTO root VALUES (1), (2); \
+                CREATE TABLE a (id INT PRIMARY KEY, w INT, v INT, FOREIGN KEY (w) REFERENCES root (id) ON DELETE CASCADE, \
+                FOREIGN KEY (v) REFERENCES root (id) ON DELETE SET NULL); INSERT INTO a VALUES (1, 1, 1), (2, 2, 1)").await?;
+    let mut tail = Job::tail("reader", server.port, "--snapshot --format debezium")?;
+    if kind != Kind::Mysql57 {
+        equals(&server, &tail, "a", &[]).await?;
+    }
+    server.run("DELETE FROM shop.root WHERE id = 1").await?;
+    let is_kept = server.rows("SELECT id FROM shop.a").await?.len() == 2;
+    ensure!(is_kept == (kind == Kind::Mysql57));
+    match is_kept {
+        true => tail.fails_with("before 5.7.21 may then keep such a row").await,
+        false => equals(&server, &tail, "a", &[]).await,
+    }
 }
 
 /// For each collation that the index accepts, all texts of up to two characters fall into the server's groups.

@@ -20,7 +20,7 @@ on_one_flavor!(
     masked_values_reach_neither_reader
 );
 
-const KEY: &str = "0123456789abcdef-one";
+pub const KEY: &str = "0123456789abcdef-one";
 /// It is in every masked text, and nowhere else.
 const SECRET: &str = "s3cret";
 const FILTERS: &str =
@@ -36,7 +36,7 @@ const TYPES: [(&str, &str, &str); 19] = [
     ("TEXT CHARSET gbk", "CONCAT('s3cret', _gbk X'D6D0', #)", "CONVERT(? USING utf8mb4)"),
     ("BINARY(24)", "UNHEX(LEFT(SHA2(# % 5, 256), 30))", "?"),
     ("BLOB", "REPEAT(UNHEX(SHA2(#, 256)), # % 3)", "?"),
-    ("ENUM('a','b','c')", "1 + # % 3", "?"),
+    ("ENUM('a','s3cret','c')", "1 + # % 3", "?"),
     ("DATE", "'2020-02-27' + INTERVAL # DAY", "?"),
     ("DATETIME(3)", "'2020-02-27' + INTERVAL # * 1001000 MICROSECOND", "REPLACE(?, ' ', 'T')"),
     ("FLOAT", "# / 4 - 3", "?"),
@@ -47,7 +47,7 @@ const TYPES: [(&str, &str, &str); 19] = [
         "DATE_FORMAT(CONVERT_TZ(?, @@time_zone, '+00:00'), '%Y-%m-%dT%TZ')",
     ),
     ("BIT(9)", "# * 7 % 512", "LPAD(BIN(?), 9, '0')"),
-    ("SET('a','b','c')", "# % 8", "?"),
+    ("SET('a','s3cret','c')", "# % 8", "?"),
     ("JSON", "JSON_OBJECT('s3cret', #)", "?"),
     ("POINT", "POINT(#, 0.5)", "?"),
 ];
@@ -56,7 +56,7 @@ const TABLES: [(&str, &str); 3] =
     [("numbered", "INT PRIMARY KEY"), ("named", "VARCHAR(9) PRIMARY KEY"), ("keyless", "INT")];
 
 /// RFC 2104.
-fn hmac(key: &str, bytes: &str) -> String {
+pub fn hmac(key: &str, bytes: &str) -> String {
     let padded = |pad: u8| {
         let key = key.bytes().chain(std::iter::repeat(0)).take(64);
         hex::encode(Vec::from_iter(key.map(|byte| byte ^ pad)))
@@ -136,16 +136,15 @@ async fn feed_equals(server: &Server, tail: &Job) -> Result<()> {
     Ok(())
 }
 
-fn start(line: &str) -> Result<Job> {
+/// With [`KEY`] as its hash key.
+pub fn start(line: &str) -> Result<Job> {
     // Only a later run can have more variables. This one ends at once.
     let mut job = Job::new("tail")?;
     job.environment.push(("PLIMSOLL_HASH_KEY", KEY.to_owned()));
     job.restart_with(&[], line).map(|()| job)
 }
 
-async fn masked_values_reach_neither_reader(flavor: Flavor) -> Result<()> {
-    let kind = if flavor == Flavor::Mariadb { Kind::Mariadb } else { Kind::Mysql };
-    let (server, postgres) = tokio::try_join!(Server::start(kind, 1, ""), Standalone::start(&[]))?;
+async fn create(server: &Server) -> Result<()> {
     let pairs =
         TYPES.iter().enumerate().map(|(at, (kind, ..))| format!("x_{at} {kind}, h_{at} {kind}"));
     let pairs = Vec::from_iter(pairs).join(", ");
@@ -158,7 +157,13 @@ async fn masked_values_reach_neither_reader(flavor: Flavor) -> Result<()> {
             .run(&format!("CREATE TABLE shop.{table} (n INT, h_id {id}, {pairs}, {keys})"))
             .await?;
     }
-    write(&server, 1..20).await?;
+    write(server, 1..20).await
+}
+
+async fn masked_values_reach_neither_reader(flavor: Flavor) -> Result<()> {
+    let kind = if flavor == Flavor::Mariadb { Kind::Mariadb } else { Kind::Mysql };
+    let (server, postgres) = tokio::try_join!(Server::start(kind, 1, ""), Standalone::start(&[]))?;
+    create(&server).await?;
     let source = format!("mysql://reader@127.0.0.1:{}/shop", server.port);
     let commands = [
         format!("tail --source {source} --snapshot --resumable --column-types"),
@@ -175,7 +180,13 @@ async fn masked_values_reach_neither_reader(flavor: Flavor) -> Result<()> {
          ALTER TABLE named ADD h_new CHAR(9) DEFAULT 's3cret', ADD x_new CHAR(9) DEFAULT 's3cret', ADD plain INT DEFAULT 7; \
          ALTER TABLE named MODIFY h_0 BIGINT, CHANGE x_new x_newer CHAR(9) DEFAULT 's3cret', DROP KEY x_0",
     ).await?;
-    write(&server, 20..40).await?;
+    write(&server, 20..30).await?;
+    mirror_equals(&server, &postgres, KEY).await.with_context(|| jobs[1].said())?;
+    ensure!(!jobs[1].said().contains("copied again"), "{}", jobs[1].said());
+    // It needs the labels that it has stored.
+    jobs[1].stop(Signal::Kill).await?;
+    jobs[1].start()?;
+    write(&server, 30..40).await?;
     feed_equals(&server, &jobs[0]).await?;
     mirror_equals(&server, &postgres, KEY).await.with_context(|| jobs[1].said())?;
     ensure!(!jobs[1].said().contains("copied again"), "{}", jobs[1].said());

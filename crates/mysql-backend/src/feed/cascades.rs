@@ -7,34 +7,16 @@ use std::io::{self, Write};
 use std::sync::Arc;
 
 use plimsoll_mysql::binlog::RowsEvent;
-use plimsoll_mysql::changes::line::field;
 use plimsoll_mysql::changes::{Detail, Row, RowChange, Value};
-use plimsoll_node::explain::Code;
-use serde::Serialize;
 
 use super::definitions::CascadingKey;
-use super::shape::{Fields, TableShape};
+use super::foreign_keys::ForeignKey as Key;
+use super::shape::TableShape;
 use super::{ColumnList, Definitions, Tables, Warning};
-use crate::schema::{Action, ForeignKey, TableName};
+use crate::schema::{Action, TableName};
 
 const VERSIONED: &str = "a system-versioned table takes part in them";
-
-/// A foreign key with CASCADE or SET NULL, as in a line's `foreign_keys`.
-#[derive(Debug, Serialize)]
-struct Key {
-    table: TableName,
-    columns: Vec<String>,
-    parent: TableName,
-    parent_columns: Vec<String>,
-    on_delete: Action,
-    on_update: Action,
-    #[serde(skip_serializing_if = "Fields::is_empty")]
-    collations: Fields<String>,
-    #[serde(skip)]
-    has_versioned_parent: bool,
-    #[serde(skip)]
-    has_versioned_child: bool,
-}
+const DEFERRED: &str = "one delete can both update and delete its rows, and MySQL before 5.7.21 may then keep such a row";
 
 /// All that follows through one key when a parent is deleted, or else updated.
 #[derive(Debug, Default)]
@@ -49,6 +31,8 @@ pub(super) struct Reach {
     pub needed: BTreeSet<TableName>,
     /// The selected tables that may change.
     pub changed: BTreeSet<TableName>,
+    /// Those whose rows may be deleted, and those whose rows may be updated.
+    effects: [BTreeSet<TableName>; 2],
     /// It goes through a system-versioned table, whose history no line describes.
     has_history: bool,
 }
@@ -77,12 +61,6 @@ pub(super) struct Cascades {
     /// Those of all lines, if a caller has asked for them.
     pub used: Option<Vec<Arc<Reach>>>,
     reported: HashSet<(&'static str, TableName)>,
-}
-
-impl Key {
-    fn action(&self, is_update: bool) -> Action {
-        if is_update { self.on_update } else { self.on_delete }
-    }
 }
 
 impl Cascades {
@@ -163,21 +141,33 @@ impl Cascades {
         lines
     }
 
-    /// The selected tables that these keys can change without a line, and why.
-    pub fn missed(mut self, all: &[CascadingKey]) -> BTreeMap<TableName, &'static str> {
+    /// The selected tables that these keys can change other than as lines say, and why.
+    pub fn missed(
+        mut self,
+        all: &[CascadingKey],
+        defers_cascades: bool,
+    ) -> BTreeMap<TableName, &'static str> {
         let keys: Vec<_> = self.keys.insert(by_parent(all)).values().flatten().cloned().collect();
         let mut missed = BTreeMap::new();
+        let mut of_deletes = BTreeMap::<&TableName, [BTreeSet<TableName>; 2]>::new();
         for (key, is_update) in keys.iter().flat_map(|key| [(key, false), (key, true)]) {
             if key.action(is_update) == Action::Restrict {
                 continue;
             }
             let reach = self.follow(key, is_update);
+            if defers_cascades && !is_update {
+                let effects = of_deletes.entry(&key.parent).or_default();
+                effects.iter_mut().zip(reach.effects).for_each(|(all, own)| all.extend(own));
+            }
             let why = "its cascades go through a table or column that the filters leave out";
             missed.extend(reach.missed.into_iter().map(|table| (table, why)));
             if key.has_versioned_parent || reach.has_history {
                 let why = "a system-versioned table takes part in its cascades";
                 missed.extend(reach.changed.into_iter().map(|table| (table, why)));
             }
+        }
+        for [deleted, updated] in of_deletes.values() {
+            missed.extend(deleted.intersection(updated).map(|table| (table.clone(), DEFERRED)));
         }
         missed
     }
@@ -217,12 +207,13 @@ impl Cascades {
             if !seen.insert((Arc::as_ptr(key), is_update, is_followed)) {
                 continue;
             }
+            let updates = is_update || key.action(is_update) == Action::SetNull;
             if selected(&key.table) {
+                reach.effects[usize::from(updates)].insert(key.table.clone());
                 reach.changed.insert(key.table.clone());
                 reach.missed.extend((!is_followed).then(|| key.table.clone()));
             }
             reach.has_history |= key.has_versioned_child;
-            let updates = is_update || key.action(is_update) == Action::SetNull;
             if is_update && key.on_update == Action::Cascade {
                 reach.needed.insert(key.table.clone());
             }
@@ -263,32 +254,14 @@ impl Cascades {
             "the feed may miss rows that foreign key cascades delete or update{place}, because {why}"
         );
         let tables = new.into_iter().map(|table| (table.database.clone(), table.name.clone()));
-        Some(Warning::new(Code::FEED_UNLOGGED, message, tables))
+        Some(Warning::of_cascade(message, tables))
     }
 }
 
 fn by_parent(all: &[CascadingKey]) -> HashMap<TableName, Vec<Arc<Key>>> {
     let mut keys: HashMap<_, Vec<_>> = HashMap::new();
-    for one in all {
-        let CascadingKey { child: table, key, collations, .. } = one;
-        let ForeignKey { columns, parent, parent_columns, on_delete, on_update, .. } = key.clone();
-        let known = columns
-            .iter()
-            .zip(collations)
-            .filter_map(|(name, it)| Some((name.clone(), it.clone()?)));
-        let (table, collations) = (table.clone(), Fields(known.collect()));
-        let key = Key {
-            table,
-            columns,
-            parent: parent.clone(),
-            parent_columns,
-            on_delete,
-            on_update,
-            collations,
-            has_versioned_parent: one.has_versioned_parent,
-            has_versioned_child: one.has_versioned_child,
-        };
-        keys.entry(parent).or_default().push(Arc::new(key));
+    for key in all.iter().map(Key::of) {
+        keys.entry(key.parent.clone()).or_default().push(Arc::new(key));
     }
     keys
 }
@@ -344,29 +317,8 @@ impl Cascade {
     /// Appends the fields from `table` on.
     pub fn write(&self, out: &mut impl Write) -> io::Result<()> {
         let Cascade { key, reach, before, after, action } = self;
-        let named = |values: &Values| {
-            Fields(
-                key.columns
-                    .iter()
-                    .cloned()
-                    .zip(values.iter().map(|(_, value)| value.clone()))
-                    .collect(),
-            )
-        };
-        field("table", &key.table, out)?;
-        field("before", &named(before), out)?;
-        field("after", &after.as_ref().map(named), out)?;
-        field("action", action, out)?;
-        if !key.collations.is_empty() {
-            field("collations", &key.collations, out)?;
-        }
-        if !reach.further.is_empty() {
-            field(
-                "foreign_keys",
-                &reach.further.iter().map(|key| &**key).collect::<Vec<_>>(),
-                out,
-            )?;
-        }
-        Ok(())
+        let plain = |values: &Values| Vec::from_iter(values.iter().map(|(_, it)| it.clone()));
+        let further = reach.further.iter().map(|key| &**key);
+        key.write_cascade((*action, plain(before), after.as_ref().map(plain)), further, out)
     }
 }

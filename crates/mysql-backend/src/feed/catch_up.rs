@@ -8,6 +8,7 @@ use wal::Lsn;
 
 use super::Tables;
 use super::cursor::Cursor;
+use super::foreign_keys::Attempt;
 
 /// The filter for the changes between a token and a snapshot.
 #[derive(Debug, Clone)]
@@ -18,6 +19,8 @@ pub struct CatchUp {
     pub(super) through: Lsn,
     /// The reader may have rows after the cursor, from an earlier attempt. Only their deletes remove them.
     pub(super) keeps_all: bool,
+    /// For the `foreign_keys` lines.
+    pub attempt: Attempt,
 }
 
 impl CatchUp {

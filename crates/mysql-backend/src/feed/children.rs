@@ -1,10 +1,9 @@
-//! The `foreign_keys` lines of `describe_cascades`: what a reader needs to keep an index of the tables that unlogged
-//! cascades change (`schemas/change.md`).
+//! Decides what a feed's [`foreign_keys`](super::foreign_keys) lines say: which tables cascades change, whether an index can
+//! follow that exactly, and what DDL has done to their rows.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use plimsoll_mysql::changes::Table as Logged;
-use serde::{Deserialize, Serialize};
 use wal::{ClusterId, Lsn, Timestamp};
 
 use super::cascades::Cascades;
@@ -12,97 +11,9 @@ use super::catch_up::CatchUp;
 use super::comparison::Comparison;
 use super::definitions::CascadingKey;
 use super::described::declared_key;
+use super::foreign_keys::{Attempt, Child, ForeignKey, Keys, Moved, Source, Step};
 use super::{Definitions, Mask, Shape, Tables, declared};
 use crate::schema::{Action, Change, Column, Ddl, Doubt, Kind, Origin, Table, TableName};
-
-/// The whole line.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(tag = "op", rename = "foreign_keys")]
-pub struct Keys {
-    pub cluster: String,
-    /// The LSN at which it holds, or 0 before the first record.
-    pub at: u64,
-    pub step: Step,
-    /// The bits of that record's timestamp, if the step is one of the record.
-    pub time: u64,
-    /// A snapshot's rows follow.
-    pub in_snapshot: bool,
-    /// Table names are in lower case here, and perhaps not in rows.
-    pub folds_names: bool,
-    /// The names whose rows DDL has removed, moved or changed.
-    pub gone: Vec<TableName>,
-    /// Those of them whose rows are still known.
-    pub moved: Vec<Moved>,
-    pub children: Vec<Child>,
-}
-
-/// Where a line stands among those of one LSN.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Step {
-    /// After so many of the record's DDL statements.
-    Record(u32),
-    /// Before a new snapshot.
-    Snapshot,
-    /// Before the next record.
-    #[default]
-    Start,
-}
-
-/// A table that DDL has renamed or altered.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Moved {
-    pub from: TableName,
-    pub to: TableName,
-    /// All that the reader gets from now on.
-    pub columns: Vec<(String, Source)>,
-}
-
-/// The values that old rows have in a column.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Source {
-    Column(String),
-    /// As JSON.
-    Value(String),
-    Unknown,
-}
-
-/// A selected table that a foreign key changes without row events.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Child {
-    pub table: TableName,
-    /// Why its changes cannot be found exactly.
-    pub unfit: Option<String>,
-    /// Those of its rows' lines, in order.
-    pub columns: Vec<String>,
-    pub key: Vec<String>,
-    /// The columns by which cascades find its rows, and go on from them.
-    pub needed: BTreeSet<String>,
-    /// A cascade can update its rows.
-    pub is_updated: bool,
-    pub foreign_keys: Vec<ForeignKey>,
-    /// The fields after `after` in its rows' lines.
-    pub ending: String,
-    /// The feed has created or emptied it, and has had no row since.
-    pub is_empty: bool,
-    /// The snapshot has all its rows.
-    pub is_read: bool,
-}
-
-/// A foreign key with CASCADE or SET NULL.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct ForeignKey {
-    pub columns: Vec<String>,
-    pub parent: TableName,
-    pub parent_columns: Vec<String>,
-    pub on_delete: Action,
-    pub on_update: Action,
-    /// Of the columns that are text.
-    pub collations: BTreeMap<String, String>,
-    /// One for each column, unless the table is unfit.
-    pub comparisons: Vec<Comparison>,
-}
 
 /// One feed's last description.
 #[derive(Default)]
@@ -121,6 +32,7 @@ pub(super) struct Feed<'a> {
     pub shape: &'a Shape,
     pub definitions: &'a Definitions,
     pub catch_up: Option<&'a CatchUp>,
+    pub attempt: Option<&'a Attempt>,
 }
 
 impl Children {
@@ -171,10 +83,10 @@ impl Children {
         self.is_outdated = false;
         let context = feed.definitions.in_recorded(|tracked| {
             let it = tracked.context();
-            (it.mariadb, it.logs_cascades(), it.lower_case_names)
+            ((it.mariadb, it.defers_cascades()), it.logs_cascades(), it.lower_case_names)
         });
-        let (mariadb, logs_cascades, folds_names) = context.unwrap_or_default();
-        let mut children = if logs_cascades { Vec::new() } else { feed.children(mariadb) };
+        let (server, logs_cascades, folds_names) = context.unwrap_or_default();
+        let mut children = if logs_cascades { Vec::new() } else { feed.children(server) };
         for child in &mut children {
             let name = (&child.table.database, &child.table.name);
             child.is_read =
@@ -190,6 +102,7 @@ impl Children {
             step,
             time: time.map_or(0, Timestamp::bits),
             in_snapshot: step == Step::Snapshot || feed.catch_up.is_some(),
+            attempt: feed.attempt.cloned().unwrap_or_default(),
             folds_names,
             gone: std::mem::take(&mut self.gone),
             moved: std::mem::take(&mut self.moved),
@@ -254,12 +167,13 @@ fn has_same_form(one: &Kind, other: &Kind, shape: &Shape) -> bool {
 }
 
 impl Feed<'_> {
-    fn children(&self, mariadb: bool) -> Vec<Child> {
+    fn children(&self, (mariadb, defers_cascades): (bool, bool)) -> Vec<Child> {
         let all = self.definitions.cascading_keys().unwrap_or_default();
         let names = all.iter().map(|key| &key.child);
         let names: BTreeSet<_> =
             names.filter(|it| self.tables.wants_name(&it.database, &it.name)).collect();
-        let missed = Cascades::new(self.tables.clone(), self.shape.masks.all(), false).missed(&all);
+        let cascades = Cascades::new(self.tables.clone(), self.shape.masks.all(), false);
+        let missed = cascades.missed(&all, defers_cascades);
         let one = |name: &TableName| {
             let mut child = Child { table: name.clone(), ..Child::default() };
             let unfit = self.describe(&mut child, &all, mariadb).err();
@@ -277,7 +191,7 @@ impl Feed<'_> {
         mariadb: bool,
     ) -> Result<(), String> {
         let own = all.iter().filter(|it| it.child == child.table);
-        child.foreign_keys = own.map(foreign_key).collect();
+        child.foreign_keys = own.map(ForeignKey::of).collect();
         let columns = child.foreign_keys.iter().flat_map(|key| &key.columns);
         let table = self.definitions.with_collations(&child.table, &Vec::from_iter(columns));
         let table = table.ok_or("its definition at this position is not known")?;
@@ -333,18 +247,5 @@ impl Feed<'_> {
             true => Ok(comparison),
             false => Err(format!("its column {name} has another type than the parent's")),
         }
-    }
-}
-
-fn foreign_key(CascadingKey { key, collations, .. }: &CascadingKey) -> ForeignKey {
-    let known = key.columns.iter().zip(collations);
-    ForeignKey {
-        columns: key.columns.clone(),
-        parent: key.parent.clone(),
-        parent_columns: key.parent_columns.clone(),
-        on_delete: key.on_delete,
-        on_update: key.on_update,
-        collations: known.filter_map(|(name, it)| Some((name.clone(), it.clone()?))).collect(),
-        comparisons: Vec::new(),
     }
 }

@@ -53,6 +53,10 @@ impl Cursor {
         self.filters == checksum(tables, added)
     }
 
+    pub fn has_filters_of(&self, other: &Cursor) -> bool {
+        self.filters == other.filters
+    }
+
     /// The text of `token`, followed by the cursor.
     pub fn token(&self, token: &Token) -> String {
         let mut bytes = serde_json::to_vec(self).expect("plain data, written to memory");

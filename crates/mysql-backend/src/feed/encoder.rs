@@ -22,7 +22,7 @@ use super::monitor::Monitor;
 use super::shaping::{NO_SERVER, Shaping};
 use super::{
     Committed, Definitions, Error, Language, Out, Shape, Step, Tables, Warning, ddl_warnings,
-    described, is_partial, line, literals, numbered, topics,
+    described, foreign_keys, is_partial, line, literals, numbered, topics,
 };
 use crate::schema::{Ddl, TableName};
 
@@ -81,8 +81,8 @@ struct Current {
 }
 
 impl Current {
-    fn place(&self) -> (Option<Lsn>, children::Step, Option<Timestamp>) {
-        let step = children::Step::Record(self.statements);
+    fn place(&self) -> (Option<Lsn>, foreign_keys::Step, Option<Timestamp>) {
+        let step = foreign_keys::Step::Record(self.statements);
         (Some(self.envelope.lsn), step, Some(self.token.timestamp))
     }
 }
@@ -226,7 +226,7 @@ impl Encoder {
     pub(super) fn describe_cascades(
         &mut self,
         cluster: ClusterId,
-        place: (Option<Lsn>, children::Step, Option<Timestamp>),
+        place: (Option<Lsn>, foreign_keys::Step, Option<Timestamp>),
         ddl: Option<&Ddl>,
         out: &mut Out<'_>,
     ) -> io::Result<()> {
@@ -234,7 +234,8 @@ impl Encoder {
         if !shape.describe_cascades {
             return Ok(());
         }
-        let feed = children::Feed { tables, shape, definitions: &self.definitions, catch_up };
+        let (definitions, attempt) = (&*self.definitions, catch_up.map(|it| &it.attempt));
+        let feed = children::Feed { tables, shape, definitions, catch_up, attempt };
         ddl.into_iter().for_each(|ddl| self.children.follow(ddl, &feed));
         out.aside(&self.children.line(&feed, cluster, place))
     }

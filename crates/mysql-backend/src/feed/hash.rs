@@ -4,12 +4,14 @@ use std::borrow::Cow;
 
 use plimsoll_mysql::changes::Value;
 use plimsoll_node::config::Secret;
-use ring::hmac;
+use ring::{aead, hmac};
 
 /// The key of HMAC-SHA-256.
 #[derive(Debug, Clone)]
 pub struct HashKey {
     key: hmac::Key,
+    /// Its key is no hash of a value, so readers cannot get it.
+    cipher: Box<aead::LessSafeKey>,
     id: String,
 }
 
@@ -37,9 +39,12 @@ impl HashKey {
                 HashKey::BYTES_MIN
             ));
         }
+        let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, b"plimsoll seal"), key);
+        let cipher = aead::UnboundKey::new(&aead::CHACHA20_POLY1305, derived.as_ref());
+        let cipher = Box::new(aead::LessSafeKey::new(cipher.expect("a key of 32 bytes")));
         let key = hmac::Key::new(hmac::HMAC_SHA256, key);
         let id = hex::encode(&hmac::sign(&key, b"plimsoll key id").as_ref()[..8]);
-        Ok(HashKey { key, id })
+        Ok(HashKey { key, cipher, id })
     }
 
     /// The value of [`HashKey::HEADER`].
@@ -57,6 +62,22 @@ impl HashKey {
     /// Tells it from other keys, and may be stored and shown.
     pub fn id(&self) -> &str {
         &self.id
+    }
+
+    /// Encrypts. The nonce is a hash of `bytes`, so equal ones give the same text.
+    pub(super) fn seal(&self, mut bytes: Vec<u8>) -> Option<String> {
+        let nonce = *hmac::sign(&self.key, &bytes).as_ref().first_chunk::<{ aead::NONCE_LEN }>()?;
+        let once = aead::Nonce::assume_unique_for_key(nonce);
+        self.cipher.seal_in_place_append_tag(once, aead::Aad::empty(), &mut bytes).ok()?;
+        Some(hex::encode([&nonce[..], &bytes[..]].concat()))
+    }
+
+    /// `None` if another key has sealed it.
+    pub(super) fn unseal(&self, text: &str) -> Option<Vec<u8>> {
+        let mut bytes = hex::decode(text).ok()?;
+        let (nonce, rest) = bytes.split_first_chunk_mut::<{ aead::NONCE_LEN }>()?;
+        let once = aead::Nonce::assume_unique_for_key(*nonce);
+        Some(self.cipher.open_in_place(once, aead::Aad::empty(), rest).ok()?.to_vec())
     }
 
     /// NULL stays NULL. `None` for what stands for a value that is not known.

@@ -1,11 +1,13 @@
 //! Which columns are excluded or hashed, and the definitions under which that cannot be kept up. Pure.
 
+use std::collections::BTreeSet;
+
 use plimsoll_node::config::MaskedColumns;
 
 use super::pattern::Pattern;
 use super::select::Entry;
 use super::{ColumnList, HashKey};
-use crate::schema::{ForeignKey, Table, TableName};
+use crate::schema::{self, Context, ForeignKey, Table, TableName};
 
 /// Ends a refusal that names columns.
 const ADD: &str =
@@ -60,11 +62,10 @@ impl Masks {
 
     /// As options, in one spelling, and with the key's id. Empty without any.
     pub fn text(&self) -> String {
-        let options = [("--exclude-columns", &self.excluded), ("--hash-columns", &self.hashed)];
-        let given = options.into_iter().filter(|(_, list)| !list.0.is_empty());
-        let given = given.map(|(name, list)| format!("{name} {}", list.text()));
-        let key = self.key.iter().map(|key| format!("and the hash key {}", key.id()));
-        given.chain(key).collect::<Vec<_>>().join(" ")
+        let [excluded, hashed] =
+            [&self.excluded, &self.hashed].map(|list| (!list.0.is_empty()).then(|| list.text()));
+        let lists = [None, None, excluded.as_deref(), hashed.as_deref()];
+        filters_text(lists, self.key.as_ref().map(HashKey::id))
     }
 
     /// Of both lists.
@@ -109,6 +110,47 @@ impl Masks {
         Some(format!("{}.{}", entry.text(), pattern.as_str()))
     }
 
+    /// Takes the defaults and labels of masked columns out of a definition that is stored at a target. Rows are decoded by
+    /// the labels, so with a key those are kept, encrypted.
+    pub fn withhold(&self, table: &mut Table) {
+        for column in &mut table.columns {
+            if self.of_column(&table.name, &column.name).is_some() {
+                column.default = None;
+                schema::withhold_labels(column, |json| self.key.as_ref()?.seal(json));
+            }
+        }
+    }
+
+    /// Brings back the labels that [`Masks::withhold`] has encrypted with this key.
+    pub fn reveal(&self, table: &mut Table) {
+        for column in &mut table.columns {
+            schema::reveal_labels(column, |text| self.key.as_ref()?.unseal(&text));
+        }
+    }
+
+    /// The checks of a table before its snapshot, from its `SHOW CREATE TABLE`.
+    pub(super) fn check_definition(
+        &self,
+        context: &Context,
+        name: &TableName,
+        sql: &[u8],
+    ) -> Result<(), String> {
+        let has = |word: &[u8]| sql.windows(word.len()).any(|it| it.eq_ignore_ascii_case(word));
+        let may_expose = has(b" AS ") && !self.patterns(&name.database, &name.name).is_empty()
+            || has(b"REFERENCES") && self.key.is_some();
+        if !may_expose {
+            return Ok(());
+        }
+        let table = schema::read_definition(context, name.clone(), sql).map_err(|why| {
+            format!(
+                "{why}, so it may deliver the values of an excluded or hashed column under another name. Add {name} to \
+                 --exclude-tables, and pass --change-filters"
+            )
+        })?;
+        self.check_generated(&table)?;
+        table.foreign_keys.iter().try_for_each(|key| self.check_cascade((name, key), false))
+    }
+
     /// # Errors
     /// A column is generated from a masked one, and is not masked itself.
     pub fn check_generated(&self, table: &Table) -> Result<(), String> {
@@ -145,6 +187,17 @@ impl Masks {
     }
 }
 
+/// Filters as they are stored and shown. The lists are those of the options that are named here, in any order of entries.
+pub fn filters_text(lists: [Option<&str>; 4], key_id: Option<&str>) -> String {
+    let option = |(name, list): (&str, Option<&str>)| {
+        let entries = Vec::from_iter(BTreeSet::from_iter(list?.split(',')));
+        Some(format!("{name} {}", entries.join(",")))
+    };
+    let options = ["--tables", "--exclude-tables", "--exclude-columns", "--hash-columns"];
+    let key = key_id.map(|id| format!("and the hash key {id}"));
+    Vec::from_iter(options.into_iter().zip(lists).filter_map(option).chain(key)).join(" ")
+}
+
 /// `columns` are entries of the filter.
 pub(super) fn refuse(columns: &[String]) -> Result<(), String> {
     if columns.is_empty() {
@@ -154,4 +207,41 @@ pub(super) fn refuse(columns: &[String]) -> Result<(), String> {
     Err(format!(
         "the values of an excluded or hashed column would be delivered as {columns}. {ADD}"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn masks(key: &str) -> Masks {
+        Masks::new(None, Some("d.t.h"), Some(HashKey::new(key.repeat(16).as_bytes()).unwrap()))
+            .unwrap()
+    }
+
+    #[test]
+    fn a_definition_that_is_not_understood_is_refused_and_not_quoted() {
+        let context = Context::default();
+        let sql = b"CREATE TABLE `t` (\n  `h` hyperint DEFAULT 's3cret',\n  `g` int AS (`h`)\n)";
+        let check =
+            |name| masks("a").check_definition(&context, &context.table_name("d", name), sql);
+        let why = check("t").unwrap_err();
+        assert!(why.contains("--exclude-tables") && !why.contains("s3cret"), "{why}");
+        assert_eq!(check("other"), Ok(()));
+    }
+
+    #[test]
+    fn withheld_labels_come_back_only_with_their_key() {
+        let context = Context::default();
+        let sql = b"CREATE TABLE `t` (`h` set('s3cret','b'), `e` enum('plain')) CHARSET=utf8mb4";
+        let table = schema::read_definition(&context, context.table_name("d", "t"), sql).unwrap();
+        let mut stored = table.clone();
+        masks("a").withhold(&mut stored);
+        let json = serde_json::to_string(&stored).unwrap();
+        assert!(!json.contains("s3cret") && json.contains("plain"), "{json}");
+        for (key, is_known) in [("a", true), ("b", false)] {
+            let mut read: Table = serde_json::from_str(&json).unwrap();
+            masks(key).reveal(&mut read);
+            assert_eq!((read == table, schema::has_unknown_labels(&read)), (is_known, !is_known));
+        }
+    }
 }

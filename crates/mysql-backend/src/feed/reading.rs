@@ -13,7 +13,7 @@ use wal::Lsn;
 
 use super::monitor::PROGRESS_EVERY;
 use super::xa_branches::{Event, prepared_at};
-use super::{Committed, Encoder, Error, Filters, Language, Out, Step, children, line};
+use super::{Committed, Encoder, Error, Filters, Language, Out, Step, foreign_keys, line};
 
 const STOPPING: Error = Error::Ended("the agent is stopping; use another member's agent");
 const PROGRESS_EVERY_MIN: Duration = Duration::from_millis(10);
@@ -91,7 +91,7 @@ impl Reading {
     /// Returns only at the end of a catch-up, or with an error.
     fn read(&mut self, out: &mut Out<'_>) -> Result<(), Error> {
         self.progress.last_line_at(out);
-        let start = (self.log.records.next.previous(), children::Step::Start, None);
+        let start = (self.log.records.next.previous(), foreign_keys::Step::Start, None);
         self.encoder.describe_cascades(self.log.records.local.cluster(), start, None, out)?;
         if let Some(lsn) = self.log.records.next.previous().filter(|_| self.marks.xa) {
             let prepared = prepared_at(&self.log.records.reader, lsn, || self.check())?;

@@ -56,12 +56,6 @@ pub(super) struct TableShape {
 #[derive(Debug)]
 pub(super) struct Fields<T>(pub Vec<(String, T)>);
 
-impl<T> Fields<T> {
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-}
-
 impl<T: Serialize> Serialize for Fields<T> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         to.collect_map(self.0.iter().map(|(name, kind)| (name, kind)))

@@ -11,6 +11,10 @@ use crate::catalog::TableName;
 pub struct Warning {
     code: Code,
     message: String,
+    /// It is about a cascade that no line describes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    cascade: bool,
+    /// The last field: `tail` knows a line with warnings by its end.
     tables: Vec<NamedTable>,
 }
 
@@ -20,6 +24,14 @@ impl Warning {
         message: String,
         tables: impl IntoIterator<Item = TableName>,
     ) -> Warning {
-        Warning { code, message, tables: tables.into_iter().map(NamedTable::from).collect() }
+        let tables = tables.into_iter().map(NamedTable::from).collect();
+        Warning { code, message, cascade: false, tables }
+    }
+
+    pub(super) fn of_cascade(
+        message: String,
+        tables: impl IntoIterator<Item = TableName>,
+    ) -> Warning {
+        Warning { cascade: true, ..Warning::new(Code::FEED_UNLOGGED, message, tables) }
     }
 }

@@ -3,8 +3,6 @@
 //! A server stores them as bytes in the column's character set. It prints them in utf8mb3, with `?` for what that lacks:
 //! in SHOW CREATE TABLE, and in a CREATE TABLE that it writes into the binlog itself.
 
-use std::collections::BTreeMap;
-
 use plimsoll_mysql::changes::Label;
 use serde::{Deserialize, Serialize};
 
@@ -71,9 +69,29 @@ fn set(column: &mut Column, at: usize, label: Label) {
 }
 
 fn set_all(column: &mut Column, charset: &str, labels: Vec<Label>) {
-    column.labels = Some(LabelDetails { charset: charset.to_owned(), irregular: BTreeMap::new() });
+    column.labels = Some(LabelDetails { charset: charset.to_owned(), ..LabelDetails::default() });
     for (at, label) in labels.into_iter().enumerate() {
         set(column, at, label);
+    }
+}
+
+/// Makes the labels of an ENUM or SET unknown. What `seal` makes of them is kept for [`reveal_labels`].
+pub fn withhold_labels(column: &mut Column, seal: impl FnOnce(Vec<u8>) -> Option<String>) {
+    let (Kind::Enum(texts) | Kind::Set(texts)) = &mut column.kind else { return };
+    let sealed = serde_json::to_vec(&(&*texts, &column.labels)).ok().and_then(seal);
+    texts.fill("?".to_owned());
+    let details = column.labels.get_or_insert_default();
+    (details.irregular, details.sealed) = ((0..texts.len()).map(|at| (at, None)).collect(), sealed);
+}
+
+/// They stay unknown if `unseal` fails.
+pub fn reveal_labels(column: &mut Column, unseal: impl FnOnce(String) -> Option<Vec<u8>>) {
+    let (Kind::Enum(texts) | Kind::Set(texts)) = &mut column.kind else { return };
+    let json = column.labels.as_mut().and_then(|details| details.sealed.take()).and_then(unseal);
+    let known: Option<(Vec<String>, Option<LabelDetails>)> =
+        json.and_then(|json| serde_json::from_slice(&json).ok());
+    if let Some(known) = known {
+        (*texts, column.labels) = known;
     }
 }
 

@@ -36,7 +36,10 @@ mod temporal;
 mod tests;
 
 pub use export::{Export, ExportedTable, context_of, from_record, is_record, table_of, to_record};
-pub use labels::{StoredLabel, has_unknown_labels, labels_of, missing_labels, restore_labels};
+pub use labels::{
+    StoredLabel, has_unknown_labels, labels_of, missing_labels, restore_labels, reveal_labels,
+    withhold_labels,
+};
 pub use misleading::Misleading;
 pub(crate) use misleading::depends_on_zone;
 pub use model::{
@@ -47,7 +50,7 @@ pub use model::{
 pub(crate) use model::{Formula, Partition, PartitionKey};
 pub use partitions::{Removed, Span};
 use plimsoll_mysql::binlog::{Checksum, Event, QueryEvent, StatusVars};
-use plimsoll_mysql::changes::statement::{excerpt, query_body};
+use plimsoll_mysql::changes::statement::query_body;
 use plimsoll_mysql::changes::{self, Value};
 pub(crate) use summary::{Ddl, Effect};
 pub use table_map::{RowDefinition, has_type};
@@ -153,7 +156,7 @@ pub fn ambiguous_renames(
 /// Reads the result of `SHOW CREATE TABLE` or `SHOW CREATE SEQUENCE`.
 ///
 /// # Errors
-/// The part that is not understood.
+/// Where it is not understood. The text is not quoted, since it may have the defaults or labels of a masked column.
 pub fn read_definition(context: &Context, name: TableName, sql: &[u8]) -> Result<Table, String> {
     let text = String::from_utf8_lossy(sql);
     let session = Session::showing(context);
@@ -163,8 +166,10 @@ pub fn read_definition(context: &Context, name: TableName, sql: &[u8]) -> Result
     }
     let named = sql.eat("CREATE TABLE") && sql.qualified_name().is_some();
     let Some(body) = named.then(|| parse::table_body(&mut sql, &session)).flatten() else {
-        let rest = excerpt(text.get(sql.offset()..).unwrap_or_default());
-        return Err(format!("cannot read the definition of {name} at {rest}"));
+        let line = 1 + text.bytes().take(sql.offset()).filter(|byte| *byte == b'\n').count();
+        return Err(format!(
+            "cannot read the definition of {name}, at line {line} of SHOW CREATE TABLE"
+        ));
     };
     let mut table = create::table(&Schema::default(), &session, name, body);
     // What is in doubt about a statement is settled in the server's own text.

@@ -70,6 +70,11 @@ impl Context {
         !self.mariadb && self.version >= 90_600 && !self.native_foreign_keys
     }
 
+    /// Whether InnoDB queues the changes of a cascade. It then skips the delete of a row that it has just updated.
+    pub fn defers_cascades(&self) -> bool {
+        !self.mariadb && (50_700..50_721).contains(&self.version)
+    }
+
     /// The name under which the schema has this table.
     pub fn table_name(&self, database: &str, name: &str) -> TableName {
         let fold =
@@ -230,6 +235,9 @@ pub struct LabelDetails {
     pub charset: String,
     /// The positions of the labels whose text is only a placeholder, with their bytes if those are known.
     pub irregular: BTreeMap<usize, Option<Blob>>,
+    /// The labels of a masked column, encrypted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sealed: Option<String>,
 }
 
 /// What decides, besides the [`Kind`], whether a change of type keeps all values.

@@ -37,7 +37,7 @@ pub struct Catalog {
     pub prefix: String,
     /// Those with which the applier last ran. Releases before this field have stored none.
     pub settings: Option<Settings>,
-    /// The defaults of these columns are not stored.
+    /// The defaults and labels of these columns are withheld.
     masks: Masks,
     /// The tables whose rows in `plimsoll.tables` are outdated.
     changed: BTreeSet<TableName>,
@@ -114,15 +114,17 @@ impl Catalog {
             replaces: config.unfit_values == UnfitValues::Replace,
             masks: masks.text(),
         };
+        self.schema.tables.values_mut().for_each(|table| masks.reveal(table));
+        if self.settings.as_ref().map_or("", |last| last.masks.as_str()) != settings.masks {
+            self.changed.extend(self.schema.tables.keys().cloned());
+        }
         self.is_changed |= self.settings.replace(settings.clone()) != Some(settings);
         self.masks = masks.clone();
     }
 
     fn stored_definition(&self, table: &Table) -> String {
         let mut stored = table.clone();
-        for column in &mut stored.columns {
-            column.default.take_if(|_| self.masks.of_column(&table.name, &column.name).is_some());
-        }
+        self.masks.withhold(&mut stored);
         json(&stored)
     }
 

@@ -129,6 +129,11 @@ impl Agent {
         Head::read(body).and_then(|it| it.lsn).ok_or_else(|| End::of_response(answer.status, body))
     }
 
+    /// Whether the capture of `tail --source` waits for disk space.
+    pub fn is_disk_full(&self) -> bool {
+        matches!(self, Agent::Own(feeds) if feeds.is_disk_full())
+    }
+
     /// Returns whether a cluster has noted that the consumer's output has got so far.
     pub fn report_delivered(&self, consumer: &ConsumerName, token: &str) -> bool {
         let Agent::Remote(client, address) = self else { return false };

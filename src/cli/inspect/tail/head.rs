@@ -3,9 +3,10 @@
 use std::sync::LazyLock;
 
 use memchr::memmem::Finder;
+use plimsoll_mysql_backend::schema::TableName;
 use serde::Deserialize;
 
-use crate::explain::Code;
+use crate::explain::{Code, Coded};
 
 #[derive(Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
@@ -26,11 +27,18 @@ pub(super) struct Head<'a> {
 
 #[derive(Debug, Clone, Deserialize, PartialEq, Eq, Hash)]
 pub(super) struct Warning {
-    pub code: String,
+    pub code: Code,
     pub message: String,
+    /// It is about a cascade that no line describes.
+    #[serde(default)]
+    pub cascade: bool,
+    #[serde(default)]
+    pub tables: Vec<TableName>,
 }
 
 static INDEX: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b",\"index\":"));
+static TABLE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b",\"table\":{"));
+static BEFORE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"},\"before\":"));
 
 impl<'a> Head<'a> {
     /// `None` if it is not a line of a feed.
@@ -87,6 +95,17 @@ impl<'a> Head<'a> {
     pub fn end(&self) -> Option<&'a str> {
         self.token.filter(|_| self.last || self.is_progress())
     }
+}
+
+/// The JSON of a row's `table`, and the rest of its line from the value of `before` on.
+pub(super) fn split(line: &[u8]) -> Option<(&[u8], &[u8])> {
+    let rest = &line[TABLE.find(line)? + TABLE.needle().len() - 1..];
+    let end = BEFORE.find(rest)?;
+    Some((&rest[..=end], &rest[end + BEFORE.needle().len()..]))
+}
+
+pub(super) fn malformed() -> Coded {
+    Coded::new(Code::DEFECT, "a line of the feed does not have the expected form")
 }
 
 /// Whether the token is from within a resumable snapshot.
@@ -152,7 +171,7 @@ mod tests {
             cut in 0..60_usize,
         ) {
             let text = |(index, (lsn, warns)): (usize, &(u64, bool))| {
-                let warnings = if *warns { r#","warnings":[{"code":"","message":"","tables":[]}]"# } else { "" };
+                let warnings = if *warns { r#","warnings":[{"code":"PLM555","message":"","tables":[]}]"# } else { "" };
                 format!(r#"{{"token":"a","lsn":{lsn},"timestamp":"1.1","index":{index},"last":false,"op":"insert"{warnings}}}"#) + "\n"
             };
             let texts: Vec<String> = lines.iter().enumerate().map(text).collect();

@@ -7,7 +7,7 @@ use plimsoll_mysql_backend::schema::TableName;
 use plimsoll_mysql_to_postgres::advice::shell_word;
 use serde::Deserialize;
 
-use super::head::Head;
+use super::head::{Head, Warning};
 use crate::explain::{Code, Coded};
 
 /// The default is for standard output.
@@ -25,14 +25,6 @@ struct Line {
     table: Option<TableName>,
     /// Of DDL: the selected tables whose rows or keys it changes.
     unlogged: Vec<TableName>,
-    warnings: Vec<Warning>,
-}
-
-#[derive(Deserialize)]
-struct Warning {
-    code: Code,
-    message: String,
-    tables: Vec<TableName>,
 }
 
 /// As `--tables` takes it, which has no escapes.
@@ -68,19 +60,25 @@ fn leave_out(why: &str, tables: &[TableName]) -> Coded {
     })
 }
 
+/// For a receiver that gets all lines, and applies DDL itself.
+pub(super) fn check_cascades(head: &Head<'_>) -> Result<(), Coded> {
+    let missed = head.warnings.iter().find(|warning| warning.cascade);
+    missed.map_or(Ok(()), |warning| Err(leave_out(&warning.message, &warning.tables)))
+}
+
 impl Guard {
     /// Returns a warning if the user has chosen to go on.
     pub fn check(&self, head: &Head<'_>, line: &[u8]) -> Result<Option<Coded>, Coded> {
         if head.warnings.is_empty() && !matches!(head.op, Some("cascade" | "ddl")) {
             return Ok(None);
         }
-        let Line { table, unlogged, warnings } =
-            serde_json::from_slice(line).map_err(unreadable)?;
+        let Line { table, unlogged } = serde_json::from_slice(line).map_err(unreadable)?;
         let is_of_ddl = |warning: &Warning| {
-            !warning.tables.is_empty() && warning.tables.iter().all(|it| unlogged.contains(it))
+            let Warning { cascade, tables, .. } = warning;
+            !cascade && !tables.is_empty() && tables.iter().all(|it| unlogged.contains(it))
         };
         if let Some(warning) =
-            warnings.iter().find(|it| it.code == Code::FEED_UNLOGGED && !is_of_ddl(it))
+            head.warnings.iter().find(|it| it.code == Code::FEED_UNLOGGED && !is_of_ddl(it))
         {
             return Err(leave_out(&warning.message, &warning.tables));
         }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use rdkafka::types::RDKafkaRespErr as Error;
 
 use super::super::job::Job;
+use super::super::masks;
 use super::super::server::{Kind, Server};
 use super::broker::{BROKERS, Kafka, PARTITIONS, topic};
 use super::copy::{becomes, query};
@@ -233,6 +234,25 @@ async fn run(mut choices: Choices, rounds: usize, formats: [&str; 2]) -> Result<
     Ok(())
 }
 
+/// In the snapshot, in changes, and in the rows that `SET NULL` updates.
+async fn hashes_pass_the_index(
+    server: &playground::Server,
+    kafka: &Kafka,
+    tail: &Job,
+) -> Result<()> {
+    sql::run(server, &["DELETE FROM shop.card"]).await?;
+    becomes(sql::rows(server, &query("payment")).await?, tail, || kafka.compacted("payment"))
+        .await?;
+    let hash: Vec<String> =
+        sql::rows(server, &format!("SELECT {}", masks::hmac(masks::KEY, "'s3cret'"))).await?;
+    for message in kafka.messages("payment")? {
+        let after = &message["value"]["after"];
+        let is_hashed = after.is_null() || after["card"] == hash[0];
+        ensure!(is_hashed && !message.to_string().contains("s3cret"), "{message}");
+    }
+    Ok(())
+}
+
 async fn cluster() -> Result<()> {
     let (play, kafka) =
         (Playground::start_with_witness(Flavor::Mariadb, &[]).await?, Kafka::start(&TABLES)?);
@@ -248,7 +268,9 @@ async fn cluster() -> Result<()> {
         kafka.url()
     );
     Job::new(&line)?.fails_with("needs --consumer").await?;
-    let tail = Job::new(&format!("{line} --consumer kafka"))?;
+    run(&first, "ALTER TABLE shop.payment ADD card CHAR(9) DEFAULT 's3cret'").await?;
+    let options = "--consumer kafka --format debezium --hash-columns shop.payment.card";
+    let tail = masks::start(&format!("{line} {options}"))?;
     let equal = async |server: &playground::Server| {
         for table in TABLES {
             becomes(sql::rows(server, &query(table)).await?, &tail, || kafka.compacted(table))
@@ -264,6 +286,7 @@ async fn cluster() -> Result<()> {
     run(&second, &transfers(&mut choices)).await?;
     kafka.cluster.broker_up(-1)?;
     equal(&second).await?;
+    hashes_pass_the_index(&second, &kafka, &tail).await?;
     drop(tail);
     let mut look = Job::new(&format!("tail --agent {} --consumer kafka", second.agent.http))?;
     look.fails_with("PLM725").await?;

@@ -90,7 +90,18 @@ async fn answers() -> Result<()> {
             && request["authorization"] == "Basic bWU6aHVzaEB3b3Jk";
         ensure!(is_right, "{request}");
     }
-    Ok(())
+    Box::pin(missed_cascade(&server, &receiver, &mut tail)).await
+}
+
+/// The binlog lacks the value by which the children are found.
+async fn missed_cascade(server: &Server, receiver: &Receiver, tail: &mut Job) -> Result<()> {
+    server.run("USE shop; CREATE TABLE p (id INT PRIMARY KEY, code INT UNIQUE); \
+                CREATE TABLE c (id INT PRIMARY KEY, v INT, FOREIGN KEY (v) REFERENCES p (code) ON DELETE CASCADE); \
+                INSERT INTO p VALUES (1, 7); INSERT INTO c VALUES (1, 7); \
+                SET binlog_row_image = MINIMAL; DELETE FROM p; SET binlog_row_image = FULL; DELETE FROM t WHERE id = 2").await?;
+    tail.fails_with("add --exclude-tables shop.c --change-filters").await?;
+    tail.restart_with(&tail.arguments.clone(), "--exclude-tables shop.c --change-filters")?;
+    equals(server, receiver, tail).await
 }
 
 async fn stalled() -> Result<()> {

@@ -102,12 +102,10 @@ impl Keys {
         let (delete, update) = (self.choices.one_of(&ACTIONS), self.choices.one_of(&ACTIONS));
         let is_first = self.is_indexable && self.counter == 0;
         let update = if is_first && update == "RESTRICT" { "CASCADE" } else { update };
-        // MySQL 5.7 breaks its own keys: a cascade can skip a row in which it has just set a self-reference to NULL.
-        let delete = if self.is_5_7 && columns.contains(table) && delete == "SET NULL" {
-            "CASCADE"
-        } else {
-            delete
-        };
+        // MySQL 5.7.20 breaks its own keys: a cascade can skip a row in which it has just set another key to NULL.
+        let has_two_ways = columns.contains(table) || table == "$3";
+        let delete =
+            if self.is_5_7 && has_two_ways && delete == "SET NULL" { "CASCADE" } else { delete };
         self.fill(&format!(
             "ALTER TABLE {table} ADD CONSTRAINT key{key} FOREIGN KEY {columns} ON DELETE {delete} ON UPDATE {update}"
         ))

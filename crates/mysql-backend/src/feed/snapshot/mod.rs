@@ -198,11 +198,6 @@ impl Lines {
         out
     }
 
-    /// The token that resumes the snapshot before its first row. Call it before any line is made.
-    pub fn first_token(&self) -> Option<String> {
-        self.cursor.as_ref().map(|cursor| cursor.token(&self.position))
-    }
-
     /// The lines before the rows.
     pub fn start(&mut self) -> Vec<u8> {
         let mut out = std::mem::take(&mut self.cascades);
@@ -291,10 +286,10 @@ impl Lines {
 
 /// Before any row is sent, as the feed after the snapshot would do.
 fn check_masks(masks: &Masks, tables: &[Table], mariadb: bool) -> Result<(), String> {
-    let tables = tables.iter().filter(|_| !masks.is_empty());
-    tables.filter_map(|table| declared(table, mariadb)).try_for_each(|table| {
-        masks.check_generated(&table)?;
-        table.foreign_keys.iter().try_for_each(|key| masks.check_cascade((&table.name, key), false))
+    let context = Context { mariadb, ..Context::default() };
+    tables.iter().filter(|_| !masks.is_empty()).try_for_each(|table| {
+        let name = context.table_name(&table.database, &table.name);
+        masks.check_definition(&context, &name, &table.definition.0)
     })
 }
 

@@ -3,7 +3,8 @@
 use wal::{ClusterId, Lsn};
 
 use super::Cursor;
-use crate::feed::children::{Children, Feed, Step};
+use crate::feed::children::{Children, Feed};
+use crate::feed::foreign_keys::{Attempt, Step};
 use crate::feed::unmatched::{ALLOW, hint};
 use crate::feed::{Definitions, Filters, Shape, Tables, Warning};
 use crate::snapshot::Catalog;
@@ -55,8 +56,14 @@ impl Options {
     }
 
     /// The `foreign_keys` line before a new snapshot, if the reader has asked for it. Blocks its thread.
-    pub fn cascades(&self, definitions: &Definitions, cluster: ClusterId, lsn: Lsn) -> Vec<u8> {
-        let feed = Feed { tables: &self.tables, shape: &self.shape, definitions, catch_up: None };
+    pub fn cascades(
+        &self,
+        definitions: &Definitions,
+        (cluster, lsn): (ClusterId, Lsn),
+        attempt: &Attempt,
+    ) -> Vec<u8> {
+        let (tables, shape, attempt) = (&self.tables, &self.shape, Some(attempt));
+        let feed = Feed { tables, shape, definitions, catch_up: None, attempt };
         match self.shape.describe_cascades {
             true => Children::default().line(&feed, cluster, (Some(lsn), Step::Snapshot, None)),
             false => Vec::new(),

@@ -8,6 +8,7 @@ use super::{CatchUp, Cursor, Options};
 use crate::catalog::TableName;
 use crate::feed::cascades::Reach;
 use crate::feed::definitions::scan;
+use crate::feed::foreign_keys::Attempt;
 use crate::feed::monitor::Monitor;
 use crate::feed::{self, Committed, Content, Definitions, Encoder, Language, Out, Tables};
 use crate::schema;
@@ -26,7 +27,7 @@ impl CatchUp {
         let (tables, keeps_all) = (&options.tables, options.has_destination);
         let mut added = options.snapshot_tables(Some(&cursor));
         if cursor.reads_all && cursor.table == TableName::default() {
-            return CatchUp { cursor, added, through, keeps_all };
+            return CatchUp { cursor, added, through, keeps_all, attempt: Attempt::Plain };
         }
         let scanned = scan(log, Lsn::after(after)..=through, &Monitor::default(), |_, ddl| {
             let current = cursor.table.clone();
@@ -55,7 +56,7 @@ impl CatchUp {
                 cursor.rewind(table);
             }
         });
-        let mut catch_up = CatchUp { cursor, added, through, keeps_all };
+        let mut catch_up = CatchUp { cursor, added, through, keeps_all, attempt: Attempt::Plain };
         match scanned.and_then(|()| cascades(log, after, &catch_up, options, definitions)) {
             Ok(cascades) => catch_up.rewind_for(&cascades),
             // The records are only in the archive.

@@ -5,13 +5,13 @@ use std::io;
 use std::sync::Arc;
 
 use plimsoll_mysql::changes::line::field;
-use plimsoll_mysql_backend::feed::children::{Child, ForeignKey, Keys};
+use plimsoll_mysql_backend::feed::foreign_keys::{Child, ForeignKey, Keys};
 use plimsoll_mysql_backend::schema::{Action, TableName};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::value::RawValue;
 
 use super::super::head::Head;
-use super::index::Index;
+use super::index::{Index, Scan};
 use super::line::{self, Image};
 use super::outlet::Outlet;
 use super::refusal::{self, Why};
@@ -80,7 +80,14 @@ impl Follow<'_> {
         let Some((child, key)) =
             child.and_then(|it| Some((it, it.foreign_keys.iter().find(is_it)?)))
         else {
-            return Ok(false);
+            let at = (self.cause.0.lsn.unwrap_or_default(), self.keys);
+            let why = Why::Unfit("that key is not known at this position".to_owned());
+            return match self.setup.is_strict {
+                true => {
+                    Err(refusal::at(at, &line.table, &reach(self.keys, vec![&line.table]), &why))
+                }
+                false => Ok(false),
+            };
         };
         let old: Vec<_> = line.before.iter().map(|(_, value)| value).collect();
         let new = line.after.as_ref().map(|it| Vec::from_iter(it.iter().map(|(_, value)| value)));
@@ -116,15 +123,14 @@ impl Follow<'_> {
             Ok(found) => found,
             Err(why) => return self.give_up(cascade, &why),
         };
-        let (further, mut entry) = (referring(self.keys, &table.name), prefix.clone());
+        let (further, mut entries) = (referring(self.keys, &table.name), Scan::new(&prefix));
         while let Some(index) = self.index.as_deref_mut()
-            && let Some(next) = index.next(&prefix, &entry)?
+            && let Some(entry) = entries.next(index)?
         {
             // Its own descendants have led back to it, and were given up.
             if !index.tables.contains_key(&table.name) {
                 return self.give_up(cascade, &Why::Missing);
             }
-            entry = next;
             let key = [&table.rows()[..], &entry[prefix.len()..]].concat();
             let row = index.get(&key)?;
             let before = table.values(row.as_deref());
@@ -204,7 +210,7 @@ impl Follow<'_> {
             };
             let all = self.keys.children.iter().map(|child| &child.table);
             first.extend(all.filter(|name| matches!(why, Why::Missing) && !has(name)));
-            return Err(refusal::at(lsn, &child.table, &reach(self.keys, first), why));
+            return Err(refusal::at((lsn, self.keys), &child.table, &reach(self.keys, first), why));
         }
         let tables = reach(self.keys, first);
         self.setup.warn(&child.table, why);
@@ -214,32 +220,18 @@ impl Follow<'_> {
             index.set_tables(kept)?;
         }
         let further = tables.iter().flat_map(|table| referring(self.keys, table));
-        let further = Vec::from_iter(further.map(|(child, key)| {
-            let ForeignKey { columns, parent, parent_columns, on_delete, on_update, collations, .. } = key;
-            json!({
-                "table": child.table, "columns": columns, "parent": parent, "parent_columns": parent_columns,
-                "on_delete": on_delete, "on_update": on_update, "collations": collations,
-            })
-        }));
+        let action = match new {
+            None => "delete",
+            Some(new) if new.iter().all(|value| *value == NULL) => "set_null",
+            Some(_) => "update",
+        };
+        let values = (action, raw(old)?, new.map(raw).transpose()?);
         self.outlet.add(self.cause, "cascade", |out| {
-            field("table", &child.table, out)?;
-            out.extend_from_slice(b",\"before\":");
-            line::object(key.columns.iter().zip(old.iter().copied()), out)?;
-            out.extend_from_slice(b",\"after\":");
-            match new {
-                Some(new) => line::object(key.columns.iter().zip(new.iter().copied()), out)?,
-                None => out.extend_from_slice(NULL),
-            }
-            let action = match new {
-                None => "delete",
-                Some(new) if new.iter().all(|value| *value == NULL) => "set_null",
-                Some(_) => "update",
-            };
-            field("action", &action, out)?;
-            if !key.collations.is_empty() {
-                field("collations", &key.collations, out)?;
-            }
-            if further.is_empty() { Ok(()) } else { field("foreign_keys", &further, out) }
+            key.write_cascade(values, further.map(|(_, key)| key), out)
         })
     }
+}
+
+fn raw<'a>(values: &[&'a [u8]]) -> serde_json::Result<Vec<&'a RawValue>> {
+    values.iter().copied().map(serde_json::from_slice).collect()
 }

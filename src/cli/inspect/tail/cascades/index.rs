@@ -14,7 +14,9 @@ const TABLES: &[u8] = b"tables";
 /// Then come the batch's number, and the timestamp and the moment of its last record.
 const UNDO: &[u8] = b"u";
 /// More changes are committed at once.
-const CHANGED_BYTES: usize = 12 << 20;
+const CHANGED_BYTES: usize = 8 << 20;
+/// Keys that are found with one search.
+const SCAN_KEYS: usize = 256;
 
 /// Twice an LSN, and one more for what happens at the end of a snapshot there.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -58,6 +60,28 @@ pub(super) struct Index {
     last: (u64, Moment),
     /// The feed never starts before this timestamp again.
     stored_time: u64,
+}
+
+/// The keys that begin with a prefix, in order. It reads ahead, so one may be gone when its turn comes.
+pub(super) struct Scan {
+    prefix: Vec<u8>,
+    /// The key after which more may follow.
+    after: Option<Vec<u8>>,
+    read: std::vec::IntoIter<Vec<u8>>,
+}
+
+impl Scan {
+    pub fn new(prefix: &[u8]) -> Scan {
+        Scan { prefix: prefix.to_vec(), after: Some(prefix.to_vec()), read: Default::default() }
+    }
+
+    pub fn next(&mut self, index: &Index) -> io::Result<Option<Vec<u8>>> {
+        if let Some(after) = self.after.take_if(|_| self.read.len() == 0) {
+            let keys = index.store.keys(&self.prefix, &after, SCAN_KEYS)?;
+            (self.after, self.read) = (keys.get(SCAN_KEYS - 1).cloned(), keys.into_iter());
+        }
+        Ok(self.read.next())
+    }
 }
 
 fn damaged() -> io::Error {
@@ -224,9 +248,8 @@ impl Index {
 
     /// Gives all rows their entries. If that is undone, the entries stay, so a reader must check them.
     pub fn link(&mut self, table: &Table) -> io::Result<()> {
-        let (rows, mut key) = (table.rows(), table.rows());
-        while let Some(next) = self.next(&rows, &key)? {
-            key = next;
+        let mut keys = Scan::new(&table.rows());
+        while let Some(key) = keys.next(self)? {
             self.write(table, key.clone(), None, self.get(&key)?);
             self.make_room()?;
         }
@@ -251,12 +274,32 @@ impl Index {
     pub fn make_room(&mut self) -> io::Result<()> {
         match self.store.changed_bytes + self.undo.len() < CHANGED_BYTES {
             true => Ok(()),
-            false => self.commit(true),
+            false => self.begin_commit(true),
         }
     }
 
-    /// With `keeps_strays`, the rows of unknown tables stay: they are being read, or a replay will name their table.
+    /// The number of the commit that makes all changes so far durable.
+    pub fn covering_commit(&self) -> u64 {
+        self.store.commits + u64::from(self.has_changes())
+    }
+
+    /// The number of the last commit that has ended.
+    pub fn durable_commit(&mut self) -> io::Result<u64> {
+        self.store.durable()
+    }
+
+    /// Makes all changes durable.
     pub fn commit(&mut self, keeps_strays: bool) -> io::Result<()> {
+        if self.has_changes() {
+            self.begin_commit(keeps_strays)?;
+        }
+        self.store.wait()
+    }
+
+    /// Only waits for the commit before. With `keeps_strays`, the rows of unknown tables stay: they are being read, or a
+    /// replay will name their table.
+    pub fn begin_commit(&mut self, keeps_strays: bool) -> io::Result<()> {
+        self.store.wait()?;
         if !self.undo.is_empty() {
             let (time, Moment(moment)) = self.last;
             let numbers = [self.header.batches, time, moment].map(u64::to_be_bytes);
@@ -282,7 +325,7 @@ impl Index {
         let strays = untidy_at.take_if(is_final).map(|_| self.strays()).transpose()?;
         self.header.untidy_at = untidy_at;
         self.store.set(HEADER.to_vec(), Some(serde_json::to_vec(&self.header)?));
-        self.store.commit(&strays.unwrap_or_default())?;
+        self.store.begin_commit(strays.unwrap_or_default())?;
         self.committed.clone_from(&self.header);
         Ok(())
     }
@@ -309,7 +352,7 @@ impl Index {
 mod tests {
     use std::collections::BTreeMap;
 
-    use plimsoll_mysql_backend::feed::children::Child;
+    use plimsoll_mysql_backend::feed::foreign_keys::Child;
     use proptest::prelude::*;
 
     use super::super::table::CERTAIN;

@@ -1,20 +1,16 @@
 //! Reads the rows in a feed's lines, and writes the lines of rows that a cascade has changed. Pure.
 
 use std::borrow::Cow;
-use std::sync::LazyLock;
 use std::{fmt, io};
 
-use memchr::memmem::Finder;
 use plimsoll_mysql::changes::line::field;
-use plimsoll_mysql_backend::feed::children::Child;
+use plimsoll_mysql_backend::feed::foreign_keys::Child;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
+use super::super::head;
 use super::table::{NULL, Table};
-
-static TABLE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b",\"table\":{"));
-static BEFORE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"},\"before\":"));
 
 #[derive(Deserialize)]
 struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
@@ -50,17 +46,10 @@ impl<'de: 'a, 'a> Visitor<'de> for Image<'a> {
 }
 
 pub(super) fn malformed() -> io::Error {
-    io::Error::other("a line of the feed does not have the expected form")
+    io::Error::other(head::malformed())
 }
 
-/// The JSON of a line's `table`, and the rest from the value of `before` on.
-pub(super) fn split(line: &[u8]) -> io::Result<(&[u8], &[u8])> {
-    let rest = &line[TABLE.find(line).ok_or_else(malformed)? + TABLE.needle().len() - 1..];
-    let end = BEFORE.find(rest).ok_or_else(malformed)?;
-    Ok((&rest[..=end], &rest[end + BEFORE.needle().len()..]))
-}
-
-/// `before` and `after`, from the second part of [`split`].
+/// `before` and `after`, from the second part of [`head::split`].
 pub(super) fn images(rest: &[u8]) -> io::Result<[Option<Image<'_>>; 2]> {
     let (before, rest) = image(rest)?;
     Ok([before, image(rest.strip_prefix(b",\"after\":").ok_or_else(malformed)?)?.0])
@@ -73,7 +62,7 @@ fn image(text: &[u8]) -> io::Result<(Option<Image<'_>>, &[u8])> {
 }
 
 /// Appends an object with these names and values.
-pub(super) fn object<'a>(
+fn object<'a>(
     members: impl Iterator<Item = (&'a String, &'a [u8])>,
     out: &mut Vec<u8>,
 ) -> io::Result<()> {

@@ -19,7 +19,7 @@ mod tracker;
 use std::io;
 use std::time::{Duration, Instant};
 
-use plimsoll_mysql_backend::feed::children::Keys;
+use plimsoll_mysql_backend::feed::foreign_keys::Keys;
 use plimsoll_mysql_backend::schema::TableName;
 use plimsoll_node::token::Fields;
 
@@ -34,7 +34,7 @@ use super::{Args, follower};
 use crate::explain::{Code, Coded};
 use crate::terminal::output::note;
 
-/// The pause after a commit is at least this, and at least as long as the commit took.
+/// The least time between two commits.
 const COMMIT_EVERY: Duration = Duration::from_millis(100);
 /// Of a snapshot's lines that wait for a commit.
 const WAITING_BYTES: usize = 8 << 20;
@@ -50,7 +50,8 @@ pub(super) fn run(
     };
     args.content.describe_cascades = true;
     let tracker = Tracker::new(setup, Outlet::new(Box::new(sink)));
-    let sink = Indexed { tracker, commit_at: Instant::now(), durable: None, failure: None };
+    let sink =
+        Indexed { tracker, commit_at: Instant::now(), covered: None, durable: None, failure: None };
     follower::run(agents, args, sink, String::new())
 }
 
@@ -77,6 +78,8 @@ impl Names {
 struct Indexed {
     tracker: Tracker,
     commit_at: Instant,
+    /// A position that is delivered, and the number of the commit with which the file reaches it.
+    covered: Option<(String, u64)>,
     /// A position that is delivered, and that the file reaches.
     durable: Option<String>,
     /// Why a line was not taken. No later one is.
@@ -85,15 +88,14 @@ struct Indexed {
 
 impl Indexed {
     fn commit(&mut self) -> io::Result<()> {
-        let (Tracker { index, outlet, keys, .. }, began) = (&mut self.tracker, Instant::now());
-        if let Some(index) = index.as_mut().filter(|index| index.has_changes()) {
-            index.commit(keys.in_snapshot)?;
-            self.commit_at = Instant::now() + COMMIT_EVERY.max(began.elapsed());
-        }
+        let Tracker { index, outlet, keys, .. } = &mut self.tracker;
+        index.iter_mut().try_for_each(|index| index.commit(keys.in_snapshot))?;
         outlet.release()
     }
 
-    fn check_space(&mut self) -> io::Result<()> {
+    /// Sets the time of the next commit, and checks the space for it.
+    fn committed(&mut self) -> io::Result<()> {
+        self.commit_at = Instant::now() + COMMIT_EVERY;
         let Tracker { index, setup, keys, is_off, .. } = &mut self.tracker;
         if !index.as_ref().map_or(Ok(false), index::Index::is_short_of_space)? {
             return Ok(());
@@ -111,16 +113,30 @@ impl Indexed {
     }
 
     fn go_on(&mut self) -> io::Result<()> {
-        let has_changes = |it: &Tracker| it.index.as_ref().is_some_and(index::Index::has_changes);
-        let is_due =
-            Instant::now() >= self.commit_at || self.tracker.outlet.waiting.len() >= WAITING_BYTES;
-        if is_due && (has_changes(&self.tracker) || !self.tracker.outlet.waiting.is_empty()) {
+        let Tracker { index, outlet, keys, .. } = &mut self.tracker;
+        let is_due = Instant::now() >= self.commit_at;
+        if outlet.waiting.len() >= if is_due { 1 } else { WAITING_BYTES } {
             self.commit()?;
-            self.check_space()?;
+            self.committed()?;
+        } else if let Some(index) = index.as_mut().filter(|index| is_due && index.has_changes())
+            // No other commit runs.
+            && index.durable_commit()? + 1 == index.covering_commit()
+        {
+            index.begin_commit(keys.in_snapshot)?;
+            self.committed()?;
         }
         self.tracker.outlet.flush()?;
-        if !has_changes(&self.tracker) {
-            self.durable = self.tracker.outlet.delivered.take();
+        let Tracker { index, outlet, .. } = &mut self.tracker;
+        let durable = index.as_mut().map_or(Ok(u64::MAX), index::Index::durable_commit)?;
+        let covering = index.as_ref().map_or(0, index::Index::covering_commit);
+        while let Some((token, commit)) =
+            self.covered.take().or_else(|| Some((outlet.delivered.take()?, covering)))
+        {
+            if commit > durable {
+                self.covered = Some((token, commit));
+                break;
+            }
+            self.durable = Some(token);
         }
         Ok(())
     }
@@ -130,7 +146,8 @@ impl Indexed {
         self.commit()?;
         let outlet = &mut self.tracker.outlet;
         let finished = outlet.flush().and_then(|()| outlet.sink.finish());
-        self.durable = outlet.delivered.take().or(self.durable.take());
+        let covered = self.covered.take().map(|(token, _)| token);
+        self.durable = outlet.delivered.take().or(covered).or(self.durable.take());
         self.durable = finished?.or(self.durable.take());
         Ok(())
     }

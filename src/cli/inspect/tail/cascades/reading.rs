@@ -4,13 +4,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_mysql_backend::feed::children::Keys;
+use plimsoll_mysql_backend::feed::foreign_keys::Keys;
 use plimsoll_mysql_backend::schema::TableName;
 
 use super::super::agents::{Agent, End};
 use super::super::follower::encoded;
-use super::super::head::Head;
+use super::super::head::{Head, split};
 use super::super::stale::entry;
+use super::follow::reach;
 use super::index::Index;
 use super::setup::Setup;
 use super::table::{Table, Tables};
@@ -36,7 +37,11 @@ struct Reading<'a> {
 }
 
 /// Adds the tables to the index, unless they have ceased to be children. Returns the snapshot's position, as a line.
-pub(super) fn read(index: &mut Index, setup: &Setup, wanted: &[&TableName]) -> io::Result<Vec<u8>> {
+pub(super) fn read(
+    index: &mut Index,
+    (setup, feed): (&Setup, &Keys),
+    wanted: &[&TableName],
+) -> io::Result<Vec<u8>> {
     let mut content = setup.content.clone();
     content.filters.tables = wanted.iter().map(|name| entry(name)).collect();
     (content.destination, content.topics, content.describe_tables) = (None, false, false);
@@ -53,6 +58,9 @@ pub(super) fn read(index: &mut Index, setup: &Setup, wanted: &[&TableName]) -> i
             Ok(position) => {
                 reading.tables.extend(reading.index.tables.clone());
                 return reading.index.set_tables(reading.tables).map(|()| position);
+            }
+            Err(_) if agent.is_disk_full() => {
+                return Err(refusal::backlog(&reach(feed, wanted.to_vec())));
             }
             Err(End::Refused(why)) => return Err(io::Error::other(why)),
             Err(lost) if attempt == setup.agents.len() => {
@@ -119,13 +127,13 @@ impl Reading<'_> {
     }
 
     fn row(&mut self, head: &Head<'_>, line: &[u8]) -> io::Result<()> {
-        let (name, rest) = line::split(line)?;
+        let (name, rest) = split(line).ok_or_else(line::malformed)?;
         let (name, spelled) = self.names.read(name, &self.keys)?;
         let Some(table) = self.tables.get_mut(name) else { return Ok(()) };
         if table.spelled != *spelled {
             Arc::make_mut(table).spelled.clone_from(spelled);
         }
-        if !rows::apply(self.index, table, &line::images(rest)?, true)? {
+        if !rows::apply(self.index, table, &line::images(rest)?, (true, true))? {
             self.tables.remove(name);
         }
         if head.index.is_multiple_of(CHECK_EVERY) && self.index.is_short_of_space()? {

@@ -3,22 +3,26 @@
 use std::io;
 use std::sync::Arc;
 
-use super::index::Index;
+use super::index::{Index, Scan};
 use super::line::{Image, malformed};
 use super::table::{CERTAIN, DOUBTED, Table};
 
-/// Returns `false` if the line lacks a value that the index needs.
+/// Returns `false` if the line lacks a value that the index needs. With `is_exact`, the index has the table's rows as of
+/// the line before, so an image with all kept values saves reading the file.
 pub(super) fn apply(
     index: &mut Index,
     table: &Table,
     [before, after]: &[Option<Image<'_>>; 2],
-    is_of_snapshot: bool,
+    (is_of_snapshot, is_exact): (bool, bool),
 ) -> io::Result<bool> {
     let mut values = table.values(None);
     let known = before.as_ref().or(after.as_ref());
     let key = known.and_then(|image| table.overlay(&mut values, image.iter()));
     let Some(key) = key.and_then(|()| table.row_key(&values)) else { return Ok(false) };
-    let old = index.get(&key)?;
+    let old = match before.as_ref().filter(|_| is_exact).and_then(|_| table.row(CERTAIN, &values)) {
+        None if !is_exact || before.is_some() => index.get(&key)?,
+        old => old,
+    };
     let Some(after) = after else {
         index.change(table, key, old.as_deref(), None);
         return Ok(true);
@@ -69,19 +73,18 @@ pub(super) fn doubt(index: &mut Index, table: &Table, last: Option<&Image<'_>>) 
         known.and_then(|()| table.integers(&values)).ok_or_else(malformed)
     });
     let last = last.transpose()?;
-    let (rows, mut key) = (table.rows(), table.rows());
-    if !table.has_doubts && index.next(&rows, &key)?.is_some() {
+    let (rows, mut keys) = (table.rows(), Scan::new(&table.rows()));
+    if !table.has_doubts && index.next(&rows, &rows)?.is_some() {
         let (mut tables, table) =
             (index.tables.clone(), Table { has_doubts: true, ..table.clone() });
         tables.insert(table.name.clone(), Arc::new(table));
         index.set_tables(tables)?;
     }
-    while let Some(next) = index.next(&rows, &key)? {
-        key = next;
+    while let Some(key) = keys.next(index)? {
         let Some(old) = index.get(&key)? else { continue };
         if last.is_none() || table.integers(&table.values(Some(&old))) > last {
             let doubted = [&[DOUBTED][..], old.get(1..).unwrap_or_default()].concat();
-            index.write(table, key.clone(), Some(&old), Some(doubted));
+            index.write(table, key, Some(&old), Some(doubted));
             index.make_room()?;
         }
     }
@@ -94,12 +97,11 @@ pub(super) fn sweep(
     table: &Table,
     mut deleted: impl FnMut(&[&[u8]]) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (rows, mut key) = (table.rows(), table.rows());
-    while let Some(next) = index.next(&rows, &key)? {
-        key = next;
+    let mut keys = Scan::new(&table.rows());
+    while let Some(key) = keys.next(index)? {
         if let Some(row) = index.get(&key)?.filter(|row| row.first() == Some(&DOUBTED)) {
             deleted(&table.values(Some(&row)))?;
-            index.change(table, key.clone(), Some(&row), None);
+            index.change(table, key, Some(&row), None);
             index.make_room()?;
         }
     }

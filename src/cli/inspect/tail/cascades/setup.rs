@@ -6,9 +6,11 @@ use std::path::PathBuf;
 
 use plimsoll_mysql_backend::schema::TableName;
 
+use super::super::acknowledger::Acknowledger;
 use super::super::agents::Agent;
 use super::super::{Args, Content, Format};
 use super::refusal::Why;
+use crate::cluster::ConsumerName;
 use crate::explain::Code;
 use crate::feed::Tables;
 use crate::setup::external::state_dir::StateDir;
@@ -24,6 +26,7 @@ pub(super) struct Setup {
     pub has_all_columns: bool,
     /// See [`Args::greeting`].
     pub greeting: Option<String>,
+    consumer: ConsumerName,
     directory: Option<PathBuf>,
     file: String,
     warned: BTreeSet<TableName>,
@@ -67,6 +70,7 @@ impl Setup {
             is_strict: is_strict(args),
             has_all_columns: matches!(args.format, Format::Debezium),
             greeting: args.greeting.clone(),
+            consumer: consumer.clone(),
             directory,
             file,
             warned: BTreeSet::new(),
@@ -76,6 +80,12 @@ impl Setup {
     pub fn path(&self, cluster: &str) -> io::Result<PathBuf> {
         let default = || StateDir::default_path("cascades", cluster).map_err(io::Error::other);
         Ok(self.directory.clone().map_or_else(default, Ok)?.join(&self.file))
+    }
+
+    /// Waits until the consumer has this position.
+    pub fn store(&self, token: &str) -> io::Result<()> {
+        Acknowledger::start(self.agents.clone(), self.consumer.clone(), String::new())?
+            .settle(Some(token.to_owned()))
     }
 
     /// What the stored values depend on.

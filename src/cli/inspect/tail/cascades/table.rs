@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use plimsoll_mysql_backend::feed::children::{Child, ForeignKey, Moved, Source};
 use plimsoll_mysql_backend::feed::comparison::Comparison;
+use plimsoll_mysql_backend::feed::foreign_keys::{Child, ForeignKey, Moved, Source};
 use plimsoll_mysql_backend::schema::TableName;
 use serde::{Deserialize, Serialize};
 
@@ -165,18 +165,28 @@ impl Table {
 
     /// `None` if a value is missing, or only the changes to a document.
     pub fn row(&self, flag: u8, values: &[&[u8]]) -> Option<Vec<u8>> {
-        let mut kept = vec![&[][..]; values.len()];
-        for slot in self.columns.iter().filter_map(|(_, slot)| slot.map(usize::from)) {
-            let is_whole = |it: &&[u8]| !it.is_empty() && !it.starts_with(b"{\"differences\":");
-            kept[slot] = Some(values[slot]).filter(is_whole)?;
+        let mut row = Vec::with_capacity(1 + values.iter().map(|it| it.len() + 1).sum::<usize>());
+        let mut is_kept = vec![false; values.len()];
+        self.columns
+            .iter()
+            .filter_map(|(_, slot)| *slot)
+            .for_each(|slot| is_kept[usize::from(slot)] = true);
+        row.push(flag);
+        for (value, is_kept) in values.iter().zip(is_kept) {
+            row.push(b'\n');
+            if is_kept {
+                (!value.is_empty() && !value.starts_with(b"{\"differences\":")).then_some(())?;
+                row.extend_from_slice(value);
+            }
         }
-        kept.insert(0, std::slice::from_ref(&flag));
-        Some(kept.join(&b'\n'))
+        Some(row)
     }
 
     fn prefix(&self, kind: u8) -> Vec<u8> {
         let mut key = Vec::with_capacity(48);
-        key.extend([DATA].into_iter().chain(self.id).chain([kind]));
+        key.push(DATA);
+        key.extend_from_slice(&self.id);
+        key.push(kind);
         key
     }
 

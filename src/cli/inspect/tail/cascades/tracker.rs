@@ -3,12 +3,10 @@
 use std::io;
 use std::sync::Arc;
 
-use plimsoll_mysql_backend::feed::children::{Keys, Step};
-use plimsoll_mysql_backend::schema::TableName;
+use plimsoll_mysql_backend::feed::foreign_keys::{Attempt, Keys, Step};
 use plimsoll_node::cut::parse_timestamp;
-use serde::Deserialize;
 
-use super::super::head::Head;
+use super::super::head::{Head, split};
 use super::follow::{Follow, reach};
 use super::index::{Index, Moment};
 use super::outlet::Outlet;
@@ -33,17 +31,6 @@ pub(super) struct Tracker {
     has_lines: bool,
     /// The feed starts after this LSN, at which the index was read.
     start: u64,
-}
-
-#[derive(Deserialize)]
-struct Warned {
-    warnings: Vec<Warning>,
-}
-
-#[derive(Deserialize)]
-struct Warning {
-    code: Code,
-    tables: Vec<TableName>,
 }
 
 impl Tracker {
@@ -74,7 +61,9 @@ impl Tracker {
         let lsn = head.lsn.unwrap_or_default();
         self.has_lines = true;
         if lsn <= self.start && !head.snapshot {
-            return Ok(());
+            // The feed does not repeat such a warning at the next cascade.
+            let misses_rows = head.warnings.iter().any(|warning| warning.cascade);
+            return if misses_rows { self.pass_warnings(head, line) } else { Ok(()) };
         }
         self.start = 0;
         if let Some(index) = &mut self.index
@@ -89,7 +78,7 @@ impl Tracker {
             return self.outlet.sink.write(head, line);
         }
         if !head.warnings.is_empty() {
-            self.warned(line)?;
+            self.warned(head)?;
         }
         let is_replaced = head.op == Some("cascade") && self.cascade(head, line)?;
         let mut waits = false;
@@ -113,12 +102,11 @@ impl Tracker {
     }
 
     /// Forgets the tables of which the feed misses changes.
-    fn warned(&mut self, line: &[u8]) -> io::Result<()> {
+    fn warned(&mut self, head: &Head<'_>) -> io::Result<()> {
         let Some(index) = &mut self.index else { return Ok(()) };
-        let (Warned { warnings }, mut tables) =
-            (serde_json::from_slice(line)?, index.tables.clone());
+        let mut tables = index.tables.clone();
         let is_past = |table: &Table| table.since >= index.now.lsn() || table.is_partial;
-        for warning in warnings.iter().filter(|it| it.code == Code::FEED_UNLOGGED) {
+        for warning in head.warnings.iter().filter(|it| it.code == Code::FEED_UNLOGGED) {
             let named = Vec::from_iter(warning.tables.iter().map(|it| Names::fold(it, &self.keys)));
             tables
                 .retain(|name, table| is_past(table) || !named.is_empty() && !named.contains(name));
@@ -126,14 +114,18 @@ impl Tracker {
         index.set_tables(tables)
     }
 
+    /// Of a line that is left out. The sink may stop at them.
+    fn pass_warnings(&mut self, head: &Head<'_>, line: &[u8]) -> io::Result<()> {
+        if head.warnings.is_empty() {
+            return Ok(());
+        }
+        let warnings = head.warnings.clone();
+        self.outlet.sink.write(&Head { op: Some("progress"), warnings, ..Head::default() }, line)
+    }
+
     /// Returns whether the line is replaced.
     fn cascade(&mut self, head: &Head<'_>, line: &[u8]) -> io::Result<bool> {
-        if !head.warnings.is_empty() {
-            // The sink may stop at them.
-            let warnings = head.warnings.clone();
-            let only = Head { op: Some("progress"), warnings, ..Head::default() };
-            self.outlet.sink.write(&only, line)?;
-        }
+        self.pass_warnings(head, line)?;
         let Tracker { index, outlet, keys, setup, .. } = self;
         let mut follow = Follow { index: index.as_mut(), outlet, keys, setup, cause: (head, line) };
         if follow.line(&serde_json::from_slice(line)?)? {
@@ -145,7 +137,7 @@ impl Tracker {
     /// Returns whether the index has the line's table.
     fn row(&mut self, head: &Head<'_>, line: &[u8]) -> io::Result<bool> {
         let Some(index) = &mut self.index else { return Ok(false) };
-        let (name, rest) = line::split(line)?;
+        let (name, rest) = split(line).ok_or_else(line::malformed)?;
         let (name, spelled) = self.names.read(name, &self.keys)?;
         let table = index.tables.get(name).filter(|table| Some(table.since) < head.lsn);
         let Some(table) = table.cloned() else { return Ok(false) };
@@ -153,7 +145,9 @@ impl Tracker {
         if !head.is_row() {
             return rows::doubt(index, &table, images[1].as_ref()).map(|()| false);
         }
-        let is_kept = rows::apply(index, &table, &images, head.snapshot)?;
+        // Otherwise an earlier attempt may have left rows that are ahead of the feed, or the table lacks some.
+        let is_exact = !self.keys.in_snapshot || self.keys.step == Step::Snapshot;
+        let is_kept = rows::apply(index, &table, &images, (head.snapshot, is_exact))?;
         if !is_kept || table.spelled != *spelled {
             let (mut tables, table) =
                 (index.tables.clone(), Table { spelled: spelled.clone(), ..(*table).clone() });
@@ -206,6 +200,13 @@ impl Tracker {
         }
         self.open(starts)?;
         let read = self.follow_keys()?;
+        if starts && let Attempt::First(token) = &self.keys.attempt {
+            // From then on, a table that the index lacks shows that it was lost.
+            self.index.iter_mut().try_for_each(|index| index.commit(true))?;
+            if self.index.is_some() || self.keys.step == Step::Snapshot {
+                self.setup.store(token)?;
+            }
+        }
         let Some(greeting) = self.setup.greeting.take() else { return Ok(()) };
         note(greeting);
         let Some(line) = read.filter(|_| !self.keys.in_snapshot) else { return Ok(()) };
@@ -220,7 +221,7 @@ impl Tracker {
             self.keys.children.iter().filter_map(|it| Some((&it.table, it.unfit.as_ref()?)));
         let tables = reach(&self.keys, unfit.clone().map(|(table, _)| table).collect());
         let Some((table, why)) = unfit.next() else { return Ok(()) };
-        Err(refusal::at(self.keys.at, table, &tables, &Why::Unfit(why.clone())))
+        Err(refusal::at((self.keys.at, &self.keys), table, &tables, &Why::Unfit(why.clone())))
     }
 
     /// Opens the file if there is one at the start, or else once a table needs it.
@@ -273,7 +274,8 @@ impl Tracker {
                 tables.entry(table.name.clone()).or_insert_with(|| Arc::new(table));
             }
         }
-        let mut missing = Vec::new();
+        let (mut missing, mut lost) = (Vec::new(), Vec::new());
+        let is_resumed = keys.attempt == Attempt::Resumed;
         for child in &keys.children {
             let is_new = child.is_empty || child.is_read;
             let fits =
@@ -285,6 +287,10 @@ impl Tracker {
                         index.link(&table)?;
                     }
                     table
+                }
+                None if is_resumed && !child.is_empty && (is_new || keys.step == Step::Start) => {
+                    lost.push(&child.table);
+                    continue;
                 }
                 None if is_new => {
                     let mut table = Table::new(child, keys.at, 0);
@@ -298,9 +304,12 @@ impl Tracker {
             };
             tables.insert(child.table.clone(), table);
         }
+        if !lost.is_empty() {
+            return Err(refusal::lost(&reach(keys, lost)));
+        }
         index.set_tables(tables)?;
         (setup.is_strict && !missing.is_empty())
-            .then(|| reading::read(index, setup, &missing))
+            .then(|| reading::read(index, (&*setup, &*keys), &missing))
             .transpose()
     }
 }

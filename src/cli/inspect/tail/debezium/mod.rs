@@ -12,15 +12,13 @@ mod tests;
 mod value;
 
 use std::collections::HashMap;
-use std::sync::LazyLock;
 
-use memchr::memmem::{self, Finder};
+use memchr::memmem;
 use plimsoll_node::wall_clock::Time;
 
-use super::head::Head;
+use super::head::{self, Head, malformed};
 use super::message::Message;
 use crate::explain::Coded;
-use refusal::malformed;
 use source::Source;
 use table::Table;
 use value::{Place, integer};
@@ -29,8 +27,6 @@ use value::{Place, integer};
 const TABLES_MAX: usize = 8192;
 /// What a value may have more than its line.
 const ENVELOPE_BYTES: usize = 256;
-
-static BEFORE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"},\"before\":"));
 
 pub(super) struct Encoder {
     prefix: String,
@@ -113,10 +109,7 @@ impl Encoder {
             true => line.trim_ascii_end().strip_suffix(b"}")?,
             false => &line[..memmem::rfind(line, b",\"warnings\":[")?],
         };
-        let rest = self.source.read(fields)?;
-        let rest = &rest[memchr::memchr(b'{', rest)?..];
-        let end = BEFORE.find(rest)?;
-        Some((&rest[..=end], &rest[end + BEFORE.needle().len()..]))
+        head::split(self.source.read(fields)?)
     }
 }
 

@@ -53,7 +53,3 @@ pub(super) fn unfit(table: &Name, column: &str, fault: &str) -> Coded {
     );
     Coded::new(Code::DEBEZIUM_VALUE, text)
 }
-
-pub(super) fn malformed() -> Coded {
-    Coded::new(Code::DEFECT, "a line of the feed does not have the expected form")
-}

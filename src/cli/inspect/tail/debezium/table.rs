@@ -4,7 +4,8 @@ use memchr::memmem;
 use plimsoll_mysql_backend::schema::TableName as Name;
 use serde::Deserialize;
 
-use super::refusal::{self, malformed};
+use super::super::head::malformed;
+use super::refusal;
 use super::value::{Kind, Place, as_jackson, json};
 use crate::explain::Coded;
 

@@ -24,7 +24,7 @@ use super::debezium;
 use super::head::Head;
 use super::message::Message;
 use super::sink::{Backlog, Sink};
-use super::stale::Guard;
+use super::stale::{Guard, check_cascades};
 use crate::cli::progress::{Origin, Progress};
 use crate::explain::{Code, Coded};
 use crate::terminal::output::note;
@@ -63,6 +63,7 @@ pub(super) struct Destination {
 
 impl Destination {
     fn send(&mut self, head: &Head<'_>, line: &[u8]) -> Result<(), Coded> {
+        check_cascades(head)?;
         if let Some(guard) = &self.guard
             && let Some(warning) = guard.check(head, line)?
         {

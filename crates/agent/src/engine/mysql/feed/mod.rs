@@ -20,6 +20,7 @@ use axum::extract::rejection::QueryRejection;
 use axum::http::StatusCode;
 use bytes::Bytes;
 use plimsoll_mysql_backend::feed::binlog_start::BinlogStart;
+use plimsoll_mysql_backend::feed::foreign_keys::Attempt;
 use plimsoll_mysql_backend::feed::snapshot::{Cursor, Options};
 use plimsoll_mysql_backend::feed::{self, Feed};
 use plimsoll_node::cluster::{ConsumerName, causes};
@@ -86,19 +87,39 @@ pub(crate) async fn begin(
         request.check(parts, after).await?;
     }
     request.check_topics(parts, after).await?;
+    let is_token =
+        |from: &String| wanted.start == Some(FeedStart::Position) && !Cut::is_meant(from);
+    let from = asked.from.filter(is_token);
     if let Some(name) = name {
-        let is_token =
-            |from: &String| wanted.start == Some(FeedStart::Position) && !Cut::is_meant(from);
-        store(parts, name, subscription, after, asked.from.filter(is_token)).await?;
+        store(parts, name, subscription, after, from.clone()).await?;
     }
     let start = match (cursor, &added) {
         (Some(cursor), _) => Start::Resumed { after, cursor },
         (None, Some(_)) => {
-            Start::Added { after, cursor: Cursor::new(&tables, added.as_ref(), false) }
+            let cursor = Cursor::new(&tables, added.as_ref(), false);
+            let attempt = attempt(parts, (known, from), after, &cursor);
+            Start::Added { after, cursor, attempt }
         }
         (None, None) => return request.open(parts, after, None).await,
     };
     Box::pin(snapshot::begin(parts, request, start)).await
+}
+
+/// Of a snapshot of added tables, which starts at the token `from`, or else at the consumer's position.
+fn attempt(
+    parts: &MysqlParts,
+    (known, from): (Option<Consumer>, Option<String>),
+    after: Option<Lsn>,
+    cursor: &Cursor,
+) -> Attempt {
+    let (lsn, stored) = known.map(|it| (it.acknowledged, it.token)).unwrap_or_default();
+    let unfinished = stored.as_deref().and_then(|text| Cursor::split(text).ok()?.1);
+    // The same command again, with its `from`.
+    if unfinished.is_some_and(|it| it.has_filters_of(cursor)) {
+        return Attempt::Resumed;
+    }
+    let token = from.or(stored.filter(|_| lsn == after)).and_then(|text| parts.token(&text).ok());
+    token.map_or(Attempt::Plain, |token| Attempt::First(cursor.token(&token)))
 }
 
 async fn find(parts: &MysqlParts, name: ConsumerName) -> Result<Option<Consumer>, Refused> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::extract::Query;
 use axum::http::Uri;
 use bytes::Bytes;
+use plimsoll_node::explain::Code;
 use plimsoll_replication::report::ConsumerAsk;
 use tokio::runtime::Handle;
 use wal::Lsn;
@@ -55,6 +56,11 @@ impl OwnFeeds {
     /// The record up to which the log has everything that the source has committed now. Waits until there is one.
     pub fn source_end(&self) -> Lsn {
         self.runtime.block_on(Box::pin(super::end::wait_for_capture(&self.parts)))
+    }
+
+    /// Whether capture has waited for disk space for a while.
+    pub fn is_disk_full(&self) -> bool {
+        self.parts.shared.now().alarms.values().any(|alarm| alarm.code == Code::DISK_FULL)
     }
 
     /// For the lag of a reader at this token or timestamp, or else at its stored position. `None` if the log cannot be read.

@@ -2,14 +2,14 @@
 
 use plimsoll_mysql_backend::feed::binlog_start::BinlogStart;
 use plimsoll_mysql_backend::feed::snapshot::Options;
-use plimsoll_mysql_backend::feed::{HashKey, Marks, Masks, Shape, Tables};
+use plimsoll_mysql_backend::feed::{HashKey, Marks, Masks, Shape, Tables, filters_text};
 use plimsoll_node::config::duration;
 use plimsoll_replication::report::FeedStart;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::request::{Refused, Request, bad};
-use super::start::{Wanted, filters, shortened};
+use super::start::{Wanted, shortened};
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -85,11 +85,11 @@ impl Asked {
             })),
         };
         Wanted {
-            filters: filters(
+            filters: shortened(filters_text(
                 [&self.tables, &self.exclude_tables, &self.exclude_columns, &self.hash_columns]
                     .map(Option::as_deref),
                 masks.key().map(HashKey::id),
-            ),
+            )),
             start,
             changes_filters: self.change_filters || self.snapshot_tables.is_some(),
             destination: self.destination.clone().map(shortened),

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use plimsoll_mysql_backend::feed::foreign_keys::Attempt;
 use plimsoll_mysql_backend::feed::snapshot::{CatchUp, Cursor, Lines};
 use plimsoll_mysql_backend::feed::{Feed, await_definitions};
 use plimsoll_mysql_backend::snapshot::{Contents, Error};
@@ -36,9 +37,23 @@ pub(super) enum Start {
     /// Nothing. A `cursor` makes the snapshot resumable.
     New { consumer: Option<(ConsumerName, Subscription)>, cursor: Option<Cursor> },
     /// All tables but those of `snapshot_tables`, as of the record `after`.
-    Added { after: Option<Lsn>, cursor: Cursor },
+    Added { after: Option<Lsn>, cursor: Cursor, attempt: Attempt },
     /// The rows before the cursor, as of the record `after`.
     Resumed { after: Option<Lsn>, cursor: Cursor },
+}
+
+impl Start {
+    /// `token` is the snapshot's.
+    fn attempt(&self, has_destination: bool, token: &Token) -> Attempt {
+        match self {
+            _ if !has_destination => Attempt::Plain,
+            Start::New { cursor, .. } => {
+                cursor.as_ref().map_or(Attempt::Plain, |it| Attempt::First(it.token(token)))
+            }
+            Start::Added { attempt, .. } => attempt.clone(),
+            Start::Resumed { .. } => Attempt::Resumed,
+        }
+    }
 }
 
 pub(super) async fn begin(
@@ -66,11 +81,14 @@ pub(super) async fn begin(
         let waiting = spawn_blocking(move || await_definitions(&log, &ask, anew));
         waiting.await.map_err(|_| broken_off())?;
     }
-    let rows = Box::pin(prepare(parts, &request, &start, permit)).await?;
+    let (rows, attempt) = Box::pin(prepare(parts, &request, &start, permit)).await?;
     if let Start::New { consumer: Some((name, subscription)), .. } = start {
         hold_log(parts, name.clone(), subscription, rows.lsn).await?;
-        // A destination keeps the rows of an interrupted snapshot, so it needs the changes since then.
-        if let Some(token) = rows.lines.first_token().filter(|_| request.options.has_destination) {
+        // A destination keeps the rows of an interrupted snapshot, so it needs the changes since then. A reader with an
+        // index stores the token itself, once it has created that.
+        if let Attempt::First(token) = attempt
+            && !request.options.shape.describe_cascades
+        {
             let ask = ConsumerAsk::Acknowledge { name, lsn: rows.lsn, token };
             parts.link.consumer(ask).await.map_err(no_answer)?;
         }
@@ -126,10 +144,10 @@ async fn prepare(
     request: &Request,
     start: &Start,
     permit: SemaphorePermit<'static>,
-) -> Result<Rows, Refused> {
+) -> Result<(Rows, Attempt), Refused> {
     let (after, cursor) = match start {
         Start::New { cursor, .. } => (None, cursor.clone()),
-        Start::Added { after, cursor } | Start::Resumed { after, cursor } => {
+        Start::Added { after, cursor, .. } | Start::Resumed { after, cursor } => {
             (Some(*after), Some(cursor.clone()))
         }
     };
@@ -158,13 +176,18 @@ async fn prepare(
     }
     let (log, definitions) = (parts.log.reader().clone(), definitions::for_feed(parts));
     let (own, resumed) = (options.clone(), after.zip(cursor.clone()));
+    let first = start.attempt(options.has_destination, &token);
+    let attempt = first.clone();
     let reading = spawn_blocking(move || match resumed {
         Some((after, cursor)) => {
-            (Some(CatchUp::new(&log, (after, lsn), cursor, &own, definitions)), Default::default())
+            let mut catch_up = CatchUp::new(&log, (after, lsn), cursor, &own, definitions);
+            catch_up.attempt = attempt;
+            (Some(catch_up), Default::default())
         }
         None => {
             definitions.advance(lsn);
-            (None, (own.warnings(&definitions), own.cascades(&definitions, token.cluster, lsn)))
+            let warnings = own.warnings(&definitions);
+            (None, (warnings, own.cascades(&definitions, (token.cluster, lsn), &attempt)))
         }
     });
     let (catch_up, before_rows) = reading.await.map_err(|_| broken_off())?;
@@ -177,7 +200,7 @@ async fn prepare(
         Some(after) => Some(request.open(parts, after, catch_up).await?),
         None => None,
     };
-    Ok(Rows { lsn, changes, lines, tables, copy, is_resumable, _permit: permit })
+    Ok((Rows { lsn, changes, lines, tables, copy, is_resumable, _permit: permit }, first))
 }
 
 fn refused(error: &Error) -> Refused {

@@ -9,12 +9,11 @@ const FILTERS_MAX: usize = 300;
 
 /// The options of one request.
 pub(super) struct Wanted {
-    /// From [`filters`].
+    /// From [`shortened`], as is `destination`.
     pub filters: String,
     pub start: Option<FeedStart>,
     /// The request says that the consumer's filters change.
     pub changes_filters: bool,
-    /// From [`shortened`].
     pub destination: Option<String>,
     /// The request says that it may be another one.
     pub changes_destination: bool,
@@ -29,22 +28,6 @@ pub(super) enum Begin {
     From,
     /// With the existing rows.
     Snapshot,
-}
-
-/// The filters as they are stored and shown. The order of their entries does not matter.
-/// The lists are those of the options that are named here.
-pub(super) fn filters(lists: [Option<&str>; 4], hash_key: Option<&str>) -> String {
-    let option = |(name, list): (&str, Option<&str>)| {
-        let mut entries: Vec<&str> = list?.split(',').collect();
-        entries.sort_unstable();
-        entries.dedup();
-        Some(format!("{name} {}", entries.join(",")))
-    };
-    let options = ["--tables", "--exclude-tables", "--exclude-columns", "--hash-columns"];
-    let key = hash_key.map(|id| format!("and the hash key {id}"));
-    shortened(
-        options.into_iter().zip(lists).filter_map(option).chain(key).collect::<Vec<_>>().join(" "),
-    )
 }
 
 /// A text that is stored with a consumer.
@@ -208,6 +191,9 @@ mod tests {
 
     #[test]
     fn filters_are_equal_in_any_order_and_differ_at_any_length() {
+        let filters = |lists: [Option<&str>; 4], key: Option<&str>| {
+            shortened(plimsoll_mysql_backend::feed::filters_text(lists, key))
+        };
         assert_eq!(filters([Some("a.c,a.b,a.c"), None, None, None], None), "--tables a.b,a.c");
         let long = |last: &str| {
             filters([Some(&format!("a.{}", "é".repeat(400))), None, None, None], Some(last))
