@@ -9,8 +9,10 @@ pub(crate) mod archive;
 mod cut;
 mod line;
 mod progress;
-mod statements;
+pub(in crate::cli) mod records;
+mod search;
 mod survey;
+mod undo;
 mod repair;
 mod rows;
 
@@ -26,14 +28,15 @@ use wal::postgres::{self, holds_wal};
 use wal::{BinlogPosition, Find, Gtid, LogReader, Lsn, Timestamp};
 
 use self::rows::{PrintOptions, Printer};
+use crate::changes::Operation;
 use crate::explain::{Code, Coded};
-use crate::feed::Committed;
+use crate::feed::{Committed, Tables};
 use crate::terminal::output::note;
 use crate::wall_clock::Time;
 
 /// Inspect, repair or archive an agent's log.
 ///
-/// `dump`, `ls`, `stat`, `verify`, `find` and `cut` only read, and are safe while the agent runs.
+/// `dump`, `ls`, `stat`, `verify`, `find`, `undo` and `cut` only read, and are safe while the agent runs.
 #[derive(Debug, Args)]
 pub struct LogArgs {
     #[command(subcommand)]
@@ -105,7 +108,10 @@ enum Verb {
     /// That is the last one up to --until at which none of them is committed in one cluster and only
     /// prepared in another. Pass it to each `plimsoll restore --until`.
     Cut(cut::Args),
-    /// Find a record by LSN, timestamp, GTID, binlog position, WAL location, time or statement.
+    /// Find a record by its position, or transactions by table, operation, time and statement.
+    ///
+    /// --statement, --table, --op, --since and --until can be combined. They list each matching
+    /// transaction with its GTID and row counts.
     Find {
         /// An agent's log directory: `log` under its data_dir.
         dir: PathBuf,
@@ -115,34 +121,53 @@ enum Verb {
         #[arg(long)]
         json: bool,
     },
+    /// Print a script that undoes one transaction, for a mysql or mariadb client at the source.
+    ///
+    /// The script is one new transaction. It changes nothing if a row has changed since, and names
+    /// those rows. No trigger fires, and no foreign key cascades.
+    Undo(undo::Args),
 }
 
 #[derive(Debug, Args)]
-#[group(required = true, multiple = false)]
+#[group(required = true, multiple = true)]
 struct What {
     /// The record with this LSN.
-    #[arg(long, value_name = "LSN", value_parser = parse_lsn)]
+    #[arg(long, group = "one", value_name = "LSN", value_parser = parse_lsn)]
     lsn: Option<Lsn>,
     /// The first record at or after this logical timestamp: COUNTER.SERVER.
-    #[arg(long, value_name = "TIMESTAMP", value_parser = parse_timestamp)]
+    #[arg(long, group = "one", value_name = "TIMESTAMP", value_parser = parse_timestamp)]
     timestamp: Option<Timestamp>,
     /// The transaction with this GTID: UUID[:TAG]:NUMBER or DOMAIN-SERVER-SEQUENCE.
-    #[arg(long, value_name = "GTID")]
+    #[arg(long, group = "one", value_name = "GTID")]
     gtid: Option<Gtid>,
     /// The transaction that contains this binlog position or ends at it.
-    #[arg(long, value_name = "FILE:OFFSET", value_parser = parse_position)]
+    #[arg(long, group = "one", value_name = "FILE:OFFSET", value_parser = parse_position)]
     position: Option<BinlogPosition>,
     /// With a PostgreSQL source: the record that contains this location or ends at it, in the history of
     /// the log's last timeline.
-    #[arg(long, value_name = "X/X", value_parser = parse_wal_location)]
+    #[arg(long, group = "one", value_name = "X/X", value_parser = parse_wal_location)]
     wal_location: Option<u64>,
     /// The first transaction committed at or after this time: 2026-11-21T12:00:00Z,
     /// 2026-11-21T13:00:00+01:00, or Unix seconds.
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, group = "one", value_name = "TIME")]
     time: Option<Time>,
-    /// Every DDL or account statement that contains these words, in any case: 'drop table'.
-    #[arg(long, value_name = "TEXT")]
+    /// Transactions with a statement that contains these words, in any case: 'drop table'. MySQL
+    /// logs the text of a row change only with binlog_rows_query_log_events.
+    #[arg(long, conflicts_with = "one", value_name = "TEXT")]
     statement: Option<String>,
+    /// Transactions that change this table. `*` stands for any characters, and commas separate
+    /// several.
+    #[arg(long, conflicts_with = "one", value_name = "DB.TABLE")]
+    table: Option<Tables>,
+    /// Transactions with this operation: insert, update or delete.
+    #[arg(long, conflicts_with = "one", value_name = "OP", value_parser = search::parse_operation)]
+    op: Option<Operation>,
+    /// Transactions committed at or after this time, or at most so long ago: 90m.
+    #[arg(long, conflicts_with = "one", value_name = "TIME", value_parser = search::parse_time)]
+    since: Option<Time>,
+    /// Transactions committed at or before this time, or at least so long ago.
+    #[arg(long, conflicts_with = "one", value_name = "TIME", value_parser = search::parse_time)]
+    until: Option<Time>,
 }
 
 /// Corruption, and a record that is not found, count as failures.
@@ -168,6 +193,7 @@ pub fn run(args: LogArgs) -> anyhow::Result<ExitCode> {
         }
         Verb::Cut(args) => cut::run(&mut out, &args),
         Verb::Find { dir, what, json } => find(&mut out, &dir, &what, json),
+        Verb::Undo(args) => undo::run(&mut out, &args),
     };
     // Flush first, so that earlier output appears before an error.
     let flushed = out.flush().map_err(anyhow::Error::from);
@@ -259,12 +285,12 @@ fn verify(out: &mut impl Write, dir: &Path, json: bool) -> anyhow::Result<ExitCo
 
 fn find(out: &mut impl Write, dir: &Path, what: &What, json: bool) -> anyhow::Result<ExitCode> {
     let reader = open_copy(dir, false)?;
-    if holds_wal(&reader) && (what.gtid.is_some() || what.statement.is_some()) {
+    if holds_wal(&reader) && (what.gtid.is_some() || what.is_search()) {
         let feature = if what.gtid.is_some() { MysqlOnly::Gtid } else { MysqlOnly::Statements };
         return Err(feature.refusal().into());
     }
-    if let Some(words) = &what.statement {
-        return statements::find(out, &reader, words, json);
+    if what.is_search() {
+        return search::run(out, &reader, what, json);
     }
     let found = match what.wal_location {
         Some(location) => find_in_wal(&reader, location)?,
@@ -298,6 +324,13 @@ fn find_in_wal(reader: &LogReader, location: u64) -> anyhow::Result<Option<Lsn>>
 }
 
 impl What {
+    fn is_search(&self) -> bool {
+        self.statement.is_some()
+            || self.table.is_some()
+            || self.op.is_some()
+            || self.since.or(self.until).is_some()
+    }
+
     fn find(&self) -> anyhow::Result<Find> {
         let named = self.lsn.map(Find::Lsn);
         let named = named.or(self.timestamp.map(Find::Timestamp));

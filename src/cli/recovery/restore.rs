@@ -14,10 +14,11 @@ use tokio_util::sync::CancellationToken;
 use wal::postgres::{Piece, lsn_text};
 use wal::{LogReader, Lsn};
 
-use self::options::{Login, Records};
+use self::options::Login;
 use super::backup_position::BackupPosition;
 use crate::cli::inspect::log;
 use crate::cli::inspect::log::archive::runtime;
+use crate::cli::inspect::log::records::Records;
 use crate::explain::{Code, Coded};
 use crate::terminal::failure::Usage;
 use crate::terminal::output::{note, say};

@@ -343,7 +343,7 @@ pub enum Obstacle {
     },
     /// The engine changed rows that are not in the binlog.
     #[error(
-        "changes to {table} cascaded through foreign key {key} to rows that are not in the binlog"
+        "changes to {table} may have cascaded through foreign key {key} to rows that are not in the binlog"
     )]
     Cascade {
         /// The parent table, whose rows are in the binlog.

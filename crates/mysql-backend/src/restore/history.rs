@@ -127,6 +127,42 @@ impl History {
         Ok(set.gtids)
     }
 
+    /// What `look` finds in the directory, or else in ever more of the archive's newest records, while `needs_older`
+    /// accepts its error. Each of these logs reaches to the last record. They are kept under `temporary`.
+    pub fn search<T, E>(
+        &self,
+        (runtime, temporary): (&Handle, &Path),
+        look: impl Fn(&LogReader) -> Result<T, E>,
+        needs_older: impl Fn(&E) -> bool,
+    ) -> Result<Result<T, E>, Error> {
+        let local = self.log.as_ref().map(LogDirectory::reader);
+        let mut found = local.map(&look);
+        let is_open = |found: &Option<Result<T, E>>| {
+            found.as_ref().is_none_or(|found| found.as_ref().is_err_and(&needs_older))
+        };
+        if let Some(archive) = self.archive.as_ref().filter(|_| is_open(&found)) {
+            let catalog = runtime.block_on(archive.list_all())?;
+            let oldest = catalog.last().map(|last| catalog.begins(last.next()));
+            let begins = local.and_then(LogReader::first_lsn);
+            let mut starts: Vec<Lsn> = catalog.labels().iter().map(|label| label.first).collect();
+            starts.retain(|first| Some(*first) >= oldest && begins.is_none_or(|it| *first < it));
+            let folder = temporary.join(format!("plimsoll-search-{:08x}", rand::random::<u32>()));
+            let mut objects = 0;
+            while objects < starts.len() && is_open(&found) {
+                objects = starts.len().min(2 * objects + 1);
+                let _temporary = Temporary::create(&folder)?;
+                let incarnation = Incarnation::from_bytes(rand::random());
+                let mut log = Log::create(&folder.join("log"), self.cluster, incarnation, SEGMENT)?;
+                archive::fill((runtime, archive), &mut log, starts[starts.len() - objects], begins, |_| true)?;
+                let tail = log.tail().map(|tail| tail.lsn);
+                let is_newer = |local: &&LogReader| local.written().map(|end| end.lsn) > tail;
+                local.filter(is_newer).map_or(Ok(()), |local| append(&mut log, local))?;
+                found = Some(look(&log.reader()));
+            }
+        }
+        found.ok_or_else(|| refused("the archive has no records of this cluster".to_owned()))
+    }
+
     /// The log to replay, and the backup's position in it. The archive is used only if the directory is not enough.
     pub(super) fn load(
         &self,

@@ -25,7 +25,7 @@ use self::history::Committed;
 pub use self::history::{History, LogDirectory};
 pub use self::server::MARK_AS_MEMBER;
 use self::server::{Server, Start};
-pub use self::target::{Entry, Plan, Point, Target, statement};
+pub use self::target::{Entry, Plan, Point, Target};
 use crate::apply::position::backup::Backup;
 use crate::apply::position::locate::Position;
 use crate::apply::{Applied, Applier, ApplierOptions, ApplierState, Exit, Limits, Seen};

@@ -263,7 +263,7 @@ fn entries(
 }
 
 /// The text of a DDL or account statement, without credentials. `None` for other records, and for one that cannot be decoded.
-pub fn statement(reader: &LogReader, record: &Record) -> Option<String> {
+fn statement(reader: &LogReader, record: &Record) -> Option<String> {
     let Body::Transaction(one) = &record.body else { return None };
     if !matches!(one.class, TransactionClass::Ddl | TransactionClass::CreateSelect) {
         return None;

@@ -5,9 +5,10 @@ use std::process::ExitCode;
 
 use wal::Lsn;
 
-use super::options::{Login, Records};
+use super::options::Login;
 use crate::apply::backup::Owner;
 use crate::cli::inspect::log::archive::runtime;
+use crate::cli::inspect::log::records::Records;
 use crate::explain::{Code, Coded};
 use crate::server::Session;
 use crate::setup::mysql::login::TIMEOUT;

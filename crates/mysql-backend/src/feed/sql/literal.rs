@@ -157,7 +157,8 @@ fn part(json: &Json) -> Option<String> {
     })
 }
 
-fn is_typed(json: &Json) -> bool {
+/// Whether it has a value of a type that JSON lacks.
+pub fn is_typed(json: &Json) -> bool {
     match json {
         Json::Typed(..) => true,
         Json::Array(values) => values.iter().any(is_typed),

@@ -21,7 +21,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 pub use columns::{LIST, Special};
-pub(super) use literal::literal;
+pub(super) use literal::{digits, is_typed, literal, quoted};
 pub use literal::{address, uuid};
 
 use plimsoll_mysql::binlog::Event;
