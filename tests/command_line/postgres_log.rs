@@ -59,6 +59,8 @@ fn wal_is_listed_found_and_archived_and_what_needs_a_binlog_is_refused() {
     for arguments in [
         &["log", "find", &dir, "--gtid", "0-1-2"][..],
         &["log", "find", &dir, "--statement", "drop table"],
+        &["log", "find", &dir, "--table", "shop.orders"],
+        &["log", "undo", "0-1-2", "--log", &dir],
         &[
             "restore",
             "--server",

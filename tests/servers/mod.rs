@@ -28,5 +28,6 @@ mod seed;
 mod setup;
 pub mod source;
 pub mod storage;
+mod undo;
 mod upgrade;
 mod versions;

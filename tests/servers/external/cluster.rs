@@ -73,6 +73,7 @@ async fn use_everything(flavor: Flavor, [managed, app, db2]: &mut [Host<'_>; 3])
         Box::pin(wait_for_writes(app, db2)).await?;
         ensure!(db2.value("SELECT COUNT(*) FROM shop.t").await? == id.to_string());
     }
+    Box::pin(undo_an_update(managed, app, db2)).await?;
     app.run("plimsoll verify").await?.succeeded()?;
     managed
         .value("CREATE USER cdc IDENTIFIED BY 'secret'; GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO cdc")
@@ -103,6 +104,24 @@ async fn use_everything(flavor: Flavor, [managed, app, db2]: &mut [Host<'_>; 3])
         ensure!(!host.home.join("etc/password").exists(), "{} keeps a password", host.name);
     }
     only_read(&general_log)
+}
+
+/// The binlog has no column names, and the account only what a provider grants.
+async fn undo_an_update(managed: &Host<'_>, app: &Host<'_>, db2: &Host<'_>) -> Result<()> {
+    let account = "CREATE USER remote IDENTIFIED BY 'remote'; \
+                   GRANT SELECT, INSERT, UPDATE, DELETE, TRIGGER ON shop.* TO remote";
+    managed.value(&format!("{account}; UPDATE shop.t SET n = 7")).await?;
+    Box::pin(wait_for_writes(app, db2)).await?;
+    let config: toml::Table = fs::read_to_string(app.config())?.parse()?;
+    let data = config["agent"]["data_dir"].as_str().context("no data_dir")?;
+    let find = format!("plimsoll log find {data}/log --table shop.t --op update --json");
+    let found: Value = serde_json::from_str(&app.run(&find).await?.succeeded()?.out)?;
+    let script =
+        app.run(&format!("plimsoll log undo lsn:{}", found["lsn"])).await?.succeeded()?.out;
+    app.as_remote(("10.77.0.1", 3306), &script).await?.succeeded()?;
+    Box::pin(wait_for_writes(app, db2)).await?;
+    ensure!(db2.value("SELECT SUM(n) FROM shop.t").await? == "4294967295");
+    Ok(())
 }
 
 async fn a_postgres_replica_joins(flavor: Flavor) -> Result<()> {

@@ -115,7 +115,8 @@ impl Search {
         let tables = &self.tables;
         if is_dml(text, event) {
             let all: Vec<_> = words(text.as_bytes()).collect();
-            let is_table = |word: &str| tables.0.iter().any(|it| it.table.matches_in_any_case(word));
+            let is_table =
+                |word: &str| tables.0.iter().any(|it| it.table.matches_in_any_case(word));
             return self.operation.is_none_or(|op| all.iter().any(|word| word == op.name()))
                 && (tables.is_all() || all.iter().any(|word| is_table(word)));
         }

@@ -153,7 +153,13 @@ impl History {
                 let _temporary = Temporary::create(&folder)?;
                 let incarnation = Incarnation::from_bytes(rand::random());
                 let mut log = Log::create(&folder.join("log"), self.cluster, incarnation, SEGMENT)?;
-                archive::fill((runtime, archive), &mut log, starts[starts.len() - objects], begins, |_| true)?;
+                archive::fill(
+                    (runtime, archive),
+                    &mut log,
+                    starts[starts.len() - objects],
+                    begins,
+                    |_| true,
+                )?;
                 let tail = log.tail().map(|tail| tail.lsn);
                 let is_newer = |local: &&LogReader| local.written().map(|end| end.lsn) > tail;
                 local.filter(is_newer).map_or(Ok(()), |local| append(&mut log, local))?;

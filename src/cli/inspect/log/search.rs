@@ -41,7 +41,8 @@ pub(super) fn run(
 ) -> anyhow::Result<ExitCode> {
     let tables = what.table.clone().unwrap_or_default();
     let mut search = Search::new(tables, what.op, what.statement.as_deref());
-    let times = what.since.map_or(i64::MIN, Time::micros)..=what.until.map_or(i64::MAX, Time::micros);
+    let times =
+        what.since.map_or(i64::MIN, Time::micros)..=what.until.map_or(i64::MAX, Time::micros);
     let (mut is_found, mut unread) = (false, 0);
     if let Some((first, last)) = start(reader, what.since)?.zip(reader.written()) {
         let mut log = Committed::new(reader.clone(), first.previous(), None);
@@ -78,7 +79,8 @@ pub(super) fn run(
     }
     let which = if unread > 0 || without_text.is_some() { " that could be searched" } else { "" };
     let more = without_text.map(|text| format!(": {text}")).unwrap_or_default();
-    let text = format!("no transaction{which} in the log at {} matches{more}", reader.dir().display());
+    let text =
+        format!("no transaction{which} in the log at {} matches{more}", reader.dir().display());
     Err(Coded::new(Code::RECORD_NOT_FOUND, text).into())
 }
 
@@ -101,7 +103,8 @@ fn write(out: &mut impl Write, step: &Step, found: &Found, json: bool) -> io::Re
         writeln!(out, "  {}", escape::line(json!(text)))?;
     }
     for Rows { database, table, op, count } in &found.rows {
-        let (name, rows) = (format!("{database}.{table}"), if *count == 1 { "row" } else { "rows" });
+        let (name, rows) =
+            (format!("{database}.{table}"), if *count == 1 { "row" } else { "rows" });
         writeln!(out, "  {} {} {count} {rows}", op.name(), escape::line(name))?;
     }
     Ok(())

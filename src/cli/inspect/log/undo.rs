@@ -31,18 +31,19 @@ pub(super) struct Args {
 pub(super) fn run(out: &mut impl Write, args: &Args) -> anyhow::Result<ExitCode> {
     let wanted = match args.gtid.strip_prefix("lsn:") {
         Some(number) => Find::Lsn(super::parse_lsn(number).map_err(Usage)?),
-        None => Find::Gtid(args.gtid.parse().map_err(|_| {
-            Usage(format!("{:?} is not one GTID, or lsn:NUMBER", args.gtid))
-        })?),
+        None => Find::Gtid(
+            args.gtid
+                .parse()
+                .map_err(|_| Usage(format!("{:?} is not one GTID, or lsn:NUMBER", args.gtid)))?,
+        ),
     };
     let options = Options { format: args.format, allow_duplicates: args.allow_duplicates };
     let runtime = runtime()?;
     let _entered = runtime.enter();
     // The script itself notices a transaction that the source has not committed.
     let history = args.records.open(&runtime, true, false)?;
-    let look = |log: &LogReader| {
-        (!holds_wal(log)).then(|| Inverse::of(log, &wanted, options)).transpose()
-    };
+    let look =
+        |log: &LogReader| (!holds_wal(log)).then(|| Inverse::of(log, &wanted, options)).transpose();
     let temporary = args.records.temp_dir();
     let found = history.search((runtime.handle(), &temporary), look, Refusal::needs_older)?;
     let inverse = found.map_err(|refusal| {

@@ -21,8 +21,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 pub use columns::{LIST, Special};
-pub(super) use literal::{digits, is_typed, literal, quoted};
 pub use literal::{address, uuid};
+pub(super) use literal::{digits, is_typed, literal, quoted};
 
 use plimsoll_mysql::binlog::Event;
 use plimsoll_mysql::changes::statement::{excerpt, is_dml};

@@ -102,13 +102,23 @@ fn count(target: &Target, row: &Row, columns: &[usize]) -> String {
 fn no_orphans(target: &Target, reference: &Reference, row: &Row) -> Check {
     let Reference { child, key, columns, .. } = reference;
     let exists = |table, names: &[String]| {
-        let equals = |(name, own): (&String, &usize)| format!("{}={}", quoted(name), target.literal(row, *own));
+        let equals = |(name, own): (&String, &usize)| {
+            format!("{}={}", quoted(name), target.literal(row, *own))
+        };
         let all: Vec<_> = names.iter().zip(columns).map(equals).collect();
-        format!("EXISTS(SELECT 1 FROM {} WHERE {} LOCK IN SHARE MODE)", table_sql(table), all.join(" AND "))
+        format!(
+            "EXISTS(SELECT 1 FROM {} WHERE {} LOCK IN SHARE MODE)",
+            table_sql(table),
+            all.join(" AND ")
+        )
     };
     let (name, parent, values) = (&target.definition.name, &key.parent, target.shown(row, columns));
     Check {
-        holds: format!("({} OR NOT {})", exists(parent, &key.parent_columns), exists(child, &key.columns)),
+        holds: format!(
+            "({} OR NOT {})",
+            exists(parent, &key.parent_columns),
+            exists(child, &key.columns)
+        ),
         conflict: match reference.is_child {
             true => format!("{name}: the parent of {values} is gone from {parent}"),
             false => format!("{name}: the row {values} now has children in {child}"),
@@ -142,7 +152,10 @@ fn sees_triggers(target: &Target) -> Check {
 impl Inverse {
     /// That the server takes the undo, and no DDL can run on its tables until it ends.
     pub(super) fn server_checks(&self) -> Vec<Check> {
-        let check = |holds: &str, conflict: &str| Check { holds: holds.to_owned(), conflict: conflict.to_owned() };
+        let check = |holds: &str, conflict: &str| Check {
+            holds: holds.to_owned(),
+            conflict: conflict.to_owned(),
+        };
         let mut all = vec![check(
             "CAST(@@global.read_only AS CHAR) IN ('0','OFF')",
             "the server is read-only: run the script at the source",
@@ -188,7 +201,9 @@ impl Inverse {
                 });
             }
             keys.extend(target.references.iter().map(|it| (&it.child, &it.key.name)));
-            for (schema, column) in [("CONSTRAINT", "TABLE"), ("UNIQUE_CONSTRAINT", "REFERENCED_TABLE")] {
+            for (schema, column) in
+                [("CONSTRAINT", "TABLE"), ("UNIQUE_CONSTRAINT", "REFERENCED_TABLE")]
+            {
                 sides.push(format!(
                     "CAST({schema}_SCHEMA AS BINARY)={database} AND CAST({column}_NAME AS BINARY)={table}"
                 ));
@@ -201,7 +216,8 @@ impl Inverse {
                 keys.len()
             ),
             conflict: "the tables have a foreign key that the log does not show: print the script \
-                       again, from the log of a running agent".to_owned(),
+                       again, from the log of a running agent"
+                .to_owned(),
         });
         all
     }

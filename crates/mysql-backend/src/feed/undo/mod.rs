@@ -164,7 +164,9 @@ impl Inverse {
             target.admit(&row)?;
             let partial = || Obstacle::PartOfRow(row.table.display());
             let events = match target.format {
-                Format::Binlog => Some(changes.inverse_of_last().map_err(wrong)?.ok_or_else(partial)?),
+                Format::Binlog => {
+                    Some(changes.inverse_of_last().map_err(wrong)?.ok_or_else(partial)?)
+                }
                 Format::Sql => None,
             };
             let values = row.before.iter().chain(&row.after).flat_map(|image| &image.values);
@@ -203,7 +205,11 @@ impl<'a> Catalog<'a> {
         Catalog { log, lsn, end, then: Arc::new(then), tables: now.followed(|_| true), now }
     }
 
-    fn target(&self, logged: &Arc<changes::Table>, format: Option<Format>) -> Result<Target, Refusal> {
+    fn target(
+        &self,
+        logged: &Arc<changes::Table>,
+        format: Option<Format>,
+    ) -> Result<Target, Refusal> {
         let then = self.then.exact(logged).filter(|_| logged.detail == Detail::Full);
         let then = then.ok_or_else(|| Refusal::Undefined(logged.display()))?;
         let now = self.now.as_followed(&then.name);

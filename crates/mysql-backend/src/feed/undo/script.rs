@@ -82,7 +82,9 @@ impl<W: Write> Script<W> {
             let holds: Vec<&str> = batch.iter().map(|check| &*check.holds).collect();
             let report = |(at, check): (usize, &Check)| {
                 let conflict = quoted(&check.conflict);
-                format!("SELECT {conflict} AS conflict FROM DUAL WHERE MID(@plimsoll_holds,{at},1)='0'")
+                format!(
+                    "SELECT {conflict} AS conflict FROM DUAL WHERE MID(@plimsoll_holds,{at},1)='0'"
+                )
             };
             let reports: Vec<String> = (1..).zip(&batch).map(report).collect();
             writeln!(
@@ -120,12 +122,20 @@ impl<W: Write> Script<W> {
         let mut staged = String::new();
         let statement = match (&row.before, &row.after) {
             (Some(before), Some(after)) => {
-                let columns = target.stored.iter().filter(|it| is_assigned(target, (before, after), **it));
-                let set = |it: &usize| format!("{}={}", target.column(*it), target.assigned(before, *it, &mut staged));
-                format!("UPDATE {table} SET {} {}", columns.map(set).collect::<Vec<_>>().join(","), found(after))
+                let columns =
+                    target.stored.iter().filter(|it| is_assigned(target, (before, after), **it));
+                let set = |it: &usize| {
+                    format!("{}={}", target.column(*it), target.assigned(before, *it, &mut staged))
+                };
+                format!(
+                    "UPDATE {table} SET {} {}",
+                    columns.map(set).collect::<Vec<_>>().join(","),
+                    found(after)
+                )
             }
             (Some(before), None) => {
-                let pair = |it: &usize| (target.column(*it), target.assigned(before, *it, &mut staged));
+                let pair =
+                    |it: &usize| (target.column(*it), target.assigned(before, *it, &mut staged));
                 let (columns, values): (Vec<_>, Vec<_>) = target.stored.iter().map(pair).unzip();
                 let (columns, values) = (columns.join(","), values.join(","));
                 format!("INSERT INTO {table} ({columns}) SELECT {values} FROM DUAL WHERE {guard}")
@@ -163,6 +173,9 @@ impl<W: Write> Script<W> {
 fn is_assigned(target: &Target, (before, after): (&Row, &Row), column: usize) -> bool {
     let old = value(before, column);
     old != value(after, column)
-        || matches!(old, Some(Value::Float(_) | Value::Double(_) | Value::Vector(_) | Value::Document(_)))
+        || matches!(
+            old,
+            Some(Value::Float(_) | Value::Double(_) | Value::Vector(_) | Value::Document(_))
+        )
         || matches!(target.definition.columns[column].kind, Kind::Timestamp(_) | Kind::Datetime(_))
 }

@@ -77,8 +77,11 @@ impl Target {
             return Err(Obstacle::Table { table: logged.display(), kind }.into());
         }
         let mut references = Vec::new();
-        for (child, key) in all.iter().flat_map(|it| it.foreign_keys.iter().map(move |key| (it, key))) {
-            let sides = [(&child.name, &key.columns, true), (&key.parent, &key.parent_columns, false)];
+        for (child, key) in
+            all.iter().flat_map(|it| it.foreign_keys.iter().map(move |key| (it, key)))
+        {
+            let sides =
+                [(&child.name, &key.columns, true), (&key.parent, &key.parent_columns, false)];
             for (_, columns, is_child) in sides.into_iter().filter(|it| *it.0 == definition.name) {
                 let columns = positions(&definition, columns);
                 let columns = columns.ok_or_else(|| Refusal::Undefined(logged.display()))?;
@@ -87,10 +90,19 @@ impl Target {
             }
         }
         let columns = definition.columns.iter().enumerate();
-        let stored: Vec<_> = columns.filter(|(_, it)| it.generated.is_none()).map(|it| it.0).collect();
+        let stored: Vec<_> =
+            columns.filter(|(_, it)| it.generated.is_none()).map(|it| it.0).collect();
         let has_key = logged.key.iter().all(|it| stored.contains(it));
         let key = if has_key { logged.key.clone() } else { Vec::new() };
-        Ok(Target { logged: Arc::clone(logged), definition, format, stored, key, references, cascading })
+        Ok(Target {
+            logged: Arc::clone(logged),
+            definition,
+            format,
+            stored,
+            key,
+            references,
+            cascading,
+        })
     }
 
     /// Refuses a change that the log does not have whole.
@@ -111,7 +123,9 @@ impl Target {
             return Ok(());
         };
         let all = self.cascading.as_ref().ok_or_else(|| Refusal::Undefined(table()))?;
-        for CascadingKey { child, key, .. } in all.iter().filter(|it| it.key.parent == self.definition.name) {
+        for CascadingKey { child, key, .. } in
+            all.iter().filter(|it| it.key.parent == self.definition.name)
+        {
             let action = if row.after.is_some() { key.on_update } else { key.on_delete };
             let acts = |columns: Vec<usize>| has_own_key(before, row.after.as_ref(), &columns);
             if action != Action::Restrict

@@ -123,7 +123,8 @@ impl Target {
                 _ => equals(),
             };
         };
-        let shown = if defined.kind == Kind::Json { format!("CAST({name} AS CHAR)") } else { name.clone() };
+        let shown =
+            if defined.kind == Kind::Json { format!("CAST({name} AS CHAR)") } else { name.clone() };
         let same = match bytes.len() > COMPARED_BYTES {
             true => format!("SHA2({shown},256)='{}'", hex::encode(digest(&SHA256, &bytes))),
             false => format!("HEX({shown})='{}'", digits(&bytes)),
