@@ -7,8 +7,7 @@ use plimsoll_mysql::changes::{Error, Operation, Row, RowChange, Table, Value};
 use wal::Lsn;
 
 use super::Tables;
-use super::cursor::Cursor;
-use super::foreign_keys::Attempt;
+use super::cursor::{Attempt, Cursor};
 
 /// The filter for the changes between a token and a snapshot.
 #[derive(Debug, Clone)]

@@ -27,6 +27,19 @@ pub struct Cursor {
     pub(super) key: Vec<i128>,
 }
 
+/// What a destination may have of the snapshot that follows.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Attempt {
+    /// Nothing, or there is no destination.
+    #[default]
+    Plain,
+    /// Nothing. The reader stores this token once its index is durable, and before it delivers a row.
+    First(String),
+    /// Any of its rows, from an earlier attempt.
+    Resumed,
+}
+
 fn checksum(tables: &Tables, added: Option<&Tables>) -> u32 {
     let text = |tables: &Tables| {
         let mut entries: Vec<_> = tables.0.iter().map(|entry| entry.text()).collect();

@@ -8,6 +8,7 @@ use plimsoll_mysql::changes::line::field;
 use serde::{Deserialize, Serialize};
 
 use super::comparison::Comparison;
+pub use super::cursor::Attempt;
 use super::definitions::CascadingKey;
 use super::shape::Fields;
 use crate::schema::{Action, TableName};
@@ -32,19 +33,6 @@ pub struct Keys {
     /// Those of them whose rows are still known.
     pub moved: Vec<Moved>,
     pub children: Vec<Child>,
-}
-
-/// What a destination may have of the snapshot that follows.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Attempt {
-    /// Nothing, or there is no destination.
-    #[default]
-    Plain,
-    /// Nothing. The reader stores this token once its index is durable, and before it delivers a row.
-    First(String),
-    /// Any of its rows, from an earlier attempt.
-    Resumed,
 }
 
 /// Where a line stands among those of one LSN.
