@@ -42,7 +42,7 @@ fn escape(value: &[u8], text: &mut Vec<u8>) {
 
 /// The value of a field that is not NULL.
 pub(super) fn unescape(field: &[u8]) -> Vec<u8> {
-    if !field.contains(&b'\\') {
+    if memchr::memchr(b'\\', field).is_none() {
         return field.to_vec();
     }
     let (mut bytes, mut value) = (field.iter().copied(), Vec::with_capacity(field.len()));
@@ -54,6 +54,13 @@ pub(super) fn unescape(field: &[u8]) -> Vec<u8> {
         });
     }
     value
+}
+
+/// As [`slice::split`], but many bytes at a time.
+fn split(text: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
+    let mut start = 0;
+    let ends = memchr::memchr_iter(separator, text).chain([text.len()]);
+    ends.map(move |end| &text[std::mem::replace(&mut start, end + 1)..end])
 }
 
 impl Rows {
@@ -89,12 +96,10 @@ impl Rows {
 
     /// The values of each row.
     pub fn values(&self) -> impl Iterator<Item = Vec<Option<Vec<u8>>>> {
-        let lines = self.text.split(|byte| *byte == b'\n').take(self.count);
-        lines.map(|line| {
-            line.split(|byte| *byte == b'\t')
-                .map(|field| (field != b"\\N").then(|| unescape(field)))
-                .collect()
-        })
+        let value = |field: &[u8]| (field != b"\\N").then(|| unescape(field));
+        split(&self.text, b'\n')
+            .take(self.count)
+            .map(move |line| split(line, b'\t').map(value).collect())
     }
 
     /// The body of a message.

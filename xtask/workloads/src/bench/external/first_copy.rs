@@ -72,5 +72,8 @@ async fn small_tables(
         ensure!(found == u64::from(SMALL_ROWS), "small.t{table} has {found} rows");
     }
     report.add(MIRROR, SMALL, "s", seconds);
-    Ok(())
+    // The cluster has too little time at its end to delete so many files.
+    drop(client);
+    postgres::empty(cluster, PEER).await?;
+    Cluster::run(&cluster.source()?, "SET sql_log_bin=0; DROP DATABASE small").await
 }
