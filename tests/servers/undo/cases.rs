@@ -175,7 +175,23 @@ pub async fn conflicts(shop: &Shop) -> Result<()> {
     }
     shop.has(&before).await?;
     Box::pin(interruptions(shop)).await?;
-    shop.has(&before).await
+    shop.has(&before).await?;
+    if shop.flavor == Flavor::Mysql {
+        return Ok(());
+    }
+    // The script's time zone gives another hour.
+    shop.run(
+        "CREATE TABLE zoned (id INT PRIMARY KEY, at TIMESTAMP NULL, h INT AS (HOUR(at)) STORED); \
+              INSERT INTO zoned (id, at) VALUES (1, '2020-01-01 12:00:00')",
+    )
+    .await?;
+    let gtid = shop.commit("DELETE FROM zoned").await?;
+    shop.print_from_log(&gtid, &[]).await?;
+    shop.conflicts(&["id=1 cannot be stored as it was"]).await?;
+    shop.print_from_log(&gtid, &["--format", "binlog"]).await?;
+    shop.pipe(&[]).await?;
+    ensure!(sql::number(&shop.source, "SELECT h FROM shop.zoned").await? == 12);
+    Ok(())
 }
 
 /// DDL after the script was printed, errors in its middle, and a script that is cut short.

@@ -260,7 +260,7 @@ impl Inverse {
                 false => (">=", "cannot be stored as it was: print the script with --format binlog"),
             };
             Some(Check {
-                holds: format!("{}{relation}{equal}", count(target, row, &target.stored)),
+                holds: format!("{}{relation}{equal}", count(target, row, &target.on_disk(row))),
                 conflict: format!("{} {why}", target.row_name(row)),
             })
         });

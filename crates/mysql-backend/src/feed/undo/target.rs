@@ -9,7 +9,7 @@ use super::{Format, Refusal};
 use crate::apply::Obstacle;
 use crate::feed::definitions::CascadingKey;
 use crate::feed::sql::Inexpressible;
-use crate::schema::{self, Action, ForeignKey, TableName};
+use crate::schema::{self, Action, ForeignKey, Generated, TableName};
 
 const TRANSACTIONAL: [&str; 2] = ["innodb", "rocksdb"];
 
@@ -103,6 +103,14 @@ impl Target {
             references,
             cascading,
         })
+    }
+
+    /// The columns that must get their old values. The server computes a stored column anew, in another time zone.
+    pub fn on_disk(&self, row: &Row) -> Vec<usize> {
+        let is_known = |at: &usize| value(row, *at).is_some_and(|it| self.is_expressible(*at, it));
+        let columns = self.definition.columns.iter().enumerate();
+        let kept = columns.filter(|(_, it)| it.generated != Some(Generated::Virtual));
+        kept.map(|(at, _)| at).filter(is_known).collect()
     }
 
     /// Refuses a change that the log does not have whole.
