@@ -52,7 +52,7 @@ pub async fn search(shop: &Shop) -> Result<()> {
     ] {
         let found = shop.find(options).await?;
         ensure!(found.len() == 1 && found[0]["rows"] == counts, "{options:?}: {found:?}");
-        ensure!(found[0]["transaction"]["gtid"] == gtid.as_str(), "{found:?}");
+        ensure!(found[0]["gtid"] == gtid.as_str(), "{found:?}");
     }
     let ddl = shop.find(&["--table", "shop.audit"]).await?;
     ensure!(ddl[0]["statement"].to_string().contains("CREATE TABLE audit"), "{ddl:?}");

@@ -53,7 +53,7 @@ impl Shop {
 
     async fn last(&self) -> Result<String> {
         let found = self.find(&["--table", "shop.*"]).await?.pop().context("nothing is found")?;
-        Ok(found["transaction"]["gtid"].as_str().context("no GTID")?.to_owned())
+        Ok(found["gtid"].as_str().context("no GTID")?.to_owned())
     }
 
     async fn find(&self, options: &[&str]) -> Result<Vec<Value>> {

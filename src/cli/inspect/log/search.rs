@@ -95,6 +95,7 @@ fn start(reader: &LogReader, since: Option<Time>) -> Result<Option<Lsn>, wal::Er
 fn write(out: &mut impl Write, step: &Step, found: &Found, json: bool) -> io::Result<()> {
     if json {
         let mut object = line::to_json(step.epoch, &step.record);
+        object["gtid"] = json!(step.transaction().map(|one| &one.gtid));
         (object["statement"], object["rows"]) = (json!(found.statement), json!(found.rows));
         return writeln!(out, "{object}");
     }
