@@ -234,7 +234,7 @@ async fn full_disk() -> Result<()> {
     equals(&server, &tail, "root", &[]).await
 }
 
-/// One key deletes the row, and the other sets it to NULL. MySQL 5.7.20 keeps it.
+/// One key deletes the row, and the other sets it to NULL. MySQL 5.7.20 keeps it, though not in the first key's index.
 async fn a_row_with_two_ways_is_right_or_refused_long(kind: Kind) -> Result<()> {
     let server = Server::start(kind, 1, "").await?;
     server.run("CREATE DATABASE shop; USE shop; CREATE TABLE root (id INT PRIMARY KEY); INSERT INTO root VALUES (1), (2); \
@@ -245,7 +245,8 @@ async fn a_row_with_two_ways_is_right_or_refused_long(kind: Kind) -> Result<()> 
         equals(&server, &tail, "a", &[]).await?;
     }
     server.run("DELETE FROM shop.root WHERE id = 1").await?;
-    let is_kept = server.rows("SELECT id FROM shop.a").await?.len() == 2;
+    let is_kept =
+        server.rows("SELECT id, w, v FROM shop.a FORCE INDEX (PRIMARY)").await?.len() == 2;
     ensure!(is_kept == (kind == Kind::Mysql57));
     match is_kept {
         true => tail.fails_with("before 5.7.21 may then keep such a row").await,
