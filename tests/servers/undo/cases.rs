@@ -17,7 +17,7 @@ pub const SCHEMA: &str = "\
     CREATE TABLE items (id INT PRIMARY KEY, order_id INT, FOREIGN KEY (order_id) REFERENCES orders (id)); \
     INSERT INTO items VALUES (1, 1); \
     CREATE TABLE names (name VARCHAR(9) PRIMARY KEY, f FLOAT, d DOUBLE, body LONGBLOB, words LONGTEXT, doc JSON); \
-    INSERT INTO names (name, f, d) VALUES ('a', 1.2345678, -0e0); \
+    INSERT INTO names (name, f, d) VALUES ('a', 1.2345678, -0e0), ('c', 0, 0); \
     CREATE TABLE heap (n INT, s VARCHAR(9)); \
     INSERT INTO heap VALUES (1, 'a'), (1, 'a'), (1, 'A'), (2, 'a'), (2, 'a '); \
     CREATE TABLE audit (id INT AUTO_INCREMENT PRIMARY KEY, what TEXT); \
@@ -85,7 +85,7 @@ pub async fn rows(shop: &Shop) -> Result<()> {
          UPDATE orders SET code = 3, id = 7 WHERE id = 2; DELETE FROM orders WHERE id = 3; \
          INSERT INTO orders (id) VALUES (2), (8); DELETE FROM orders WHERE id = 8; COMMIT",
         "BEGIN; DELETE FROM items; DELETE FROM orders; COMMIT",
-        "UPDATE names SET name = 'A', f = 1.2345679, d = 0",
+        "UPDATE names SET name = 'A', f = 1.2345679, d = 0 WHERE name = 'a'",
         "UPDATE heap SET n = n + 1",
         "DELETE FROM heap WHERE n = 1",
         "INSERT INTO heap VALUES (1, 'a')",
@@ -99,19 +99,20 @@ pub async fn rows(shop: &Shop) -> Result<()> {
         shop.undoes(statements, &[]).await?;
     }
     ensure!(sql::rows::<String>(&shop.source, numbers).await? == exact);
-    shop.undoes("DELETE FROM heap WHERE n = 1 LIMIT 1", &["--allow-duplicates"]).await?;
+    shop.undoes("DELETE FROM heap WHERE n = 1 LIMIT 1", &["--allow-duplicates"]).await
+}
 
-    // It is logged in several chunks, and each value exceeds the client's packet.
+/// The transaction is logged in several chunks, and each value exceeds the client's packet.
+pub async fn large_rows(shop: &Shop) -> Result<()> {
     let long = "body = REPEAT(X'00FF27', 500000), words = REPEAT('é', 700001), doc = JSON_ARRAY(1.5e0, REPEAT('é', 700000))";
     shop.run(&format!(
-        "UPDATE names SET {long}; INSERT INTO names (name, body) SELECT 'b', body FROM names"
+        "UPDATE names SET {long}; INSERT INTO names (name, body) SELECT 'b', body FROM names LIMIT 1"
     ))
     .await?;
     let before = shop.dump().await?;
     shop.print_from_log(&shop.commit("DELETE FROM names").await?, &[]).await?;
     shop.pipe(&["--max-allowed-packet=1M"]).await?;
-    shop.has(&before).await?;
-    shop.run("UPDATE names SET body = NULL, words = NULL, doc = NULL").await
+    shop.has(&before).await
 }
 
 pub async fn conflicts(shop: &Shop) -> Result<()> {
@@ -155,11 +156,11 @@ pub async fn conflicts(shop: &Shop) -> Result<()> {
         (
             "UPDATE names SET f = 1",
             "UPDATE names SET f = 1.0000001",
-            &["name='a' has changed", "name='b' has changed"],
+            &["name='a' has changed", "name='c' has changed"],
         ),
         (
             "UPDATE names SET doc = '[1]'",
-            "UPDATE names SET doc = '[1.0]'",
+            "BEGIN; UPDATE names SET doc = NULL; UPDATE names SET doc = '[1.0]'; COMMIT",
             &["name='a' has changed"],
         ),
     ];

@@ -17,7 +17,11 @@ use crate::support::{
     wait,
 };
 
-on_both_flavors! { #[long_on_mysql] a_transaction_is_undone, #[long] generated_transactions_are_undone }
+on_both_flavors! {
+    #[long_on_mysql] a_transaction_is_undone,
+    #[long] routers_archives_and_large_rows_work,
+    #[long] generated_transactions_are_undone,
+}
 
 /// A source with the database `shop`.
 struct Shop {
@@ -135,20 +139,30 @@ impl Shop {
 }
 
 async fn a_transaction_is_undone(flavor: Flavor) -> Result<()> {
-    let storage = Storage::start(Kind::Folder).await?;
-    let archive = format!("archive = {:?}", storage.url());
-    let options = ["--agent-option", &archive, "--agent-option", "segment = \"128KiB\""];
-    let play = Playground::start_pair(flavor, &options).await?;
-    let mut shop = Shop::new(&play, flavor).await?;
+    let play = Playground::start_pair(flavor, &[]).await?;
+    let shop = Shop::new(&play, flavor).await?;
     shop.run(cases::SCHEMA).await?;
     Box::pin(follow_the_manual(&shop)).await?;
     Box::pin(cases::search(&shop)).await?;
     Box::pin(cases::rows(&shop)).await?;
     Box::pin(cases::conflicts(&shop)).await?;
-    Box::pin(cases::accounts(&mut shop, &play)).await?;
-    Box::pin(from_the_archive(&shop, &storage)).await?;
     Box::pin(generated::run(&shop, 1)).await?;
     Box::pin(cases::refusals(&shop)).await?;
+    compare::all_equal(&play).await?;
+    play.end().await
+}
+
+async fn routers_archives_and_large_rows_work(flavor: Flavor) -> Result<()> {
+    let storage = Storage::start(Kind::Folder).await?;
+    let archive = format!("archive = {:?}", storage.url());
+    let options =
+        ["--routers", "1", "--agent-option", &archive, "--agent-option", "segment = \"128KiB\""];
+    let play = Playground::start_pair(flavor, &options).await?;
+    let mut shop = Shop::new(&play, flavor).await?;
+    shop.run(cases::SCHEMA).await?;
+    Box::pin(cases::accounts(&mut shop, &play)).await?;
+    Box::pin(from_the_archive(&shop, &storage)).await?;
+    Box::pin(cases::large_rows(&shop)).await?;
     compare::all_equal(&play).await?;
     play.end().await
 }
