@@ -226,7 +226,11 @@ async fn interruptions(shop: &Shop) -> Result<()> {
         script[..script.find("EXECUTE").context("no end")?].to_owned(),
     ] {
         fs::write(&shop.script, broken)?;
-        let said = shop.pipe(&["--force"]).await.unwrap_or_else(|error| error.to_string());
+        // Newer MySQL clients take `connect` only with that option.
+        let said = shop
+            .pipe(&["--force", "--loose-commands=ON"])
+            .await
+            .unwrap_or_else(|error| error.to_string());
         ensure!(!said.contains("undone: "), "{said}");
         shop.has(&before).await?;
     }
@@ -252,11 +256,10 @@ pub async fn accounts(shop: &mut Shop, play: &Playground) -> Result<()> {
 
     shop.run("CREATE USER app IDENTIFIED BY 'app'; GRANT SELECT, INSERT, UPDATE, DELETE ON shop.* TO app").await?;
     shop.via = Server { user: "app".to_owned(), password: "app".to_owned(), ..source.clone() };
-    if shop.flavor == Flavor::Mysql {
-        shop.conflicts(&["GRANT TRIGGER ON"]).await?;
-        shop.run("GRANT TRIGGER ON shop.* TO app").await?;
-    }
+    shop.conflicts(&["GRANT TRIGGER ON `shop`.`items`"]).await?;
+    shop.run("GRANT TRIGGER ON `shop`.`items` TO app").await?;
     shop.pipe(&[]).await?;
+    shop.run("GRANT TRIGGER ON shop.* TO app").await?;
     let gtid = shop.commit(TRIGGERING).await?;
     shop.print_from_log(&gtid, &["--format", "sql"]).await?;
     shop.conflicts(&["shop.watched has triggers"]).await?;

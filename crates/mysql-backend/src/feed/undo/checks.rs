@@ -126,7 +126,7 @@ fn no_orphans(target: &Target, reference: &Reference, row: &Row) -> Check {
     }
 }
 
-/// MySQL lists a table's triggers only to an account with this privilege. Its roles do not show here.
+/// A server lists a table's triggers only to an account with this privilege. Its roles do not show here.
 fn sees_triggers(target: &Target) -> Check {
     let name = &target.definition.name;
     let scopes = [
@@ -191,7 +191,7 @@ impl Inverse {
                 conflict: format!("{name} has other columns or another engine than it had"),
             });
             if target.format == Format::Sql {
-                all.extend((!self.mariadb).then(|| sees_triggers(target)));
+                all.push(sees_triggers(target));
                 all.push(Check {
                     holds: format!(
                         "NOT EXISTS(SELECT 1 FROM information_schema.TRIGGERS WHERE \
