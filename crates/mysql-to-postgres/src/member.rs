@@ -8,6 +8,7 @@ use plimsoll_mysql::changes::Change;
 use plimsoll_mysql_backend::feed::Committed;
 use plimsoll_mysql_backend::feed::snapshot::export::Export;
 use plimsoll_mysql_backend::seed::Download;
+use plimsoll_mysql_backend::seed::message::{Answer, Question};
 use plimsoll_mysql_backend::snapshot_position::same_data;
 use plimsoll_node::cluster::MemberName;
 use plimsoll_node::config::PostgresConfig;
@@ -30,11 +31,21 @@ pub struct Member {
 }
 
 impl Member {
+    fn source(&self) -> Result<&(MemberName, String), Coded> {
+        let unknown = || Coded::new(Code::SEED_INTERRUPTED, "the coordinator has not answered yet");
+        self.source.as_ref().ok_or_else(unknown)
+    }
+
     /// Opens a snapshot at the source.
     pub(crate) async fn export(&self) -> Result<(Download, Box<Export>), Error> {
-        let unknown = || Coded::new(Code::SEED_INTERRUPTED, "the coordinator has not answered yet");
-        let (source, address) = self.source.as_ref().ok_or_else(unknown)?;
+        let (source, address) = self.source()?;
         Ok(Box::pin(Download::export(&self.identity, source, address)).await?)
+    }
+
+    /// Asks about the source's server.
+    pub(crate) async fn ask(&self, question: Question) -> Result<Answer, Error> {
+        let (source, address) = self.source()?;
+        Ok(Box::pin(Download::ask(&self.identity, source, address, question)).await?)
     }
 
     /// Fails unless the database is this member's replica.

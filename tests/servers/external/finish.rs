@@ -13,6 +13,7 @@ use crate::support::postgres::{Role, Standalone, expect, rows};
 use crate::support::{Context, Result, Signal, ensure, wait};
 
 super::on_each_kind!(the_move_is_finished);
+crate::support::on_one_flavor!(defaults, Mariadb, new_rows_get_the_sources_defaults);
 
 const SHOP: &str = "CREATE DATABASE other; CREATE TABLE other.busy (n INT); CREATE VIEW other.elsewhere AS SELECT 1; \
     CREATE DATABASE shop; USE shop; \
@@ -263,5 +264,44 @@ async fn behaves_alike(server: &Server, app: &Client) -> Result<()> {
         }
     }
     ensure!(differences.is_empty(), "{differences:#?}");
+    Ok(())
+}
+
+/// The second zone has daylight saving time, and only the source's host knows its name.
+async fn new_rows_get_the_sources_defaults(_: crate::support::Flavor) -> Result<()> {
+    let (mut server, postgres) =
+        tokio::try_join!(Server::start(Kind::Mariadb, 1, ""), Standalone::start(&[]))?;
+    for (database, zone) in [("fixed", "-03:30"), ("summer", "SYSTEM")] {
+        if zone == "SYSTEM" {
+            server.environment.push(("TZ", "AEST-10AEDT,M10.1.0,M4.1.0/3"));
+            server.restart().await?;
+        }
+        server.run(&format!(
+            "SET GLOBAL time_zone = '{zone}'; CREATE DATABASE {database} CHARSET utf8mb4; CREATE TABLE {database}.t (id INT PRIMARY KEY, \
+             n INT, state ENUM('new', 'done') NOT NULL, icon VARCHAR(9) DEFAULT '👍', made DATETIME DEFAULT CURRENT_TIMESTAMP, \
+             zoned DATETIME(1) DEFAULT CURRENT_TIMESTAMP(1), changed DATETIME NULL ON UPDATE CURRENT_TIMESTAMP, \
+             stamp TIMESTAMP NULL DEFAULT CURRENT_TIMESTAMP)"
+        )).await?;
+        let line = format!(
+            "mirror mysql://reader@127.0.0.1:{}/{database} postgres://plimsoll@{}/app --schema-prefix {database}_ \
+             --type {database}.t.zoned=timestamptz --finish --quiet 1",
+            server.port, postgres.address
+        );
+        let said = Job::new(&line)?.finishes().await?;
+        has_all(&said, &[&format!("{database}.t.icon (")])?;
+        let (app, now) = (postgres.connect(Role::Owner).await?, "SELECT CONCAT(NOW(6))");
+        let table = format!("{database}_{database}.t");
+        // In the second half of a second, rounding gives the next one.
+        rows(&app, "SET TimeZone = 'Asia/Tokyo'; SELECT pg_sleep(1.55 - extract(epoch FROM clock_timestamp()) % 1)").await?;
+        let before = server.rows(now).await?.concat();
+        rows(&app, &format!("INSERT INTO {table} (id) VALUES (1); UPDATE {table} SET n = 1")).await?;
+        let after = server.rows(now).await?.concat();
+        let between = format!("BETWEEN date_trunc('second', timestamp '{before}') AND '{after}'");
+        let checks = format!(
+            "SELECT state, made {between}, zoned AT TIME ZONE 'UTC' {between}, changed {between}, \
+             stamp BETWEEN now() - interval '1 minute' AND now() FROM {table}"
+        );
+        expect(&app, &checks, &["new|t|t|t|t"]).await?;
+    }
     Ok(())
 }

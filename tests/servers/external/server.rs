@@ -50,6 +50,8 @@ impl Kind {
 pub struct Server {
     pub kind: Kind,
     pub port: u16,
+    /// For the next restart.
+    pub environment: Vec<(&'static str, &'static str)>,
     installation: Installation,
     home: TempDir,
     process: Option<Child>,
@@ -91,7 +93,7 @@ impl Server {
              general_log=ON\ngeneral_log_file={at}/general.log\n{more}\n"
         );
         fs::write(home.path().join("my.cnf"), options)?;
-        let mut server = Server { kind, port, installation, home, process: None, _ports: ports };
+        let mut server = Server { kind, port, environment: Vec::new(), installation, home, process: None, _ports: ports };
         server.restart().await?;
         server.run(&format!("SET sql_log_bin = 0; {ACCOUNTS}")).await?;
         Ok(server)
@@ -117,6 +119,7 @@ impl Server {
         self.kill();
         let (mut command, log) = (self.installation.server(), self.home.path().join("error.log"));
         command.arg(format!("--defaults-file={}", self.home.path().join("my.cnf").display()));
+        command.envs(self.environment.iter().copied());
         end_with_this_thread(&mut command);
         self.process = Some(command.stderr(File::create(&log)?).spawn()?);
         let started = wait::until("the server starts", SOON, async || self.run("DO 1").await);

@@ -3,6 +3,7 @@
 //! `steps` and `foreign_keys` have the statements that let applications write to the tables. What they do not carry over
 //! are `omissions`, and the source's `objects`. A `script` lists both for a person.
 
+mod clock;
 mod foreign_keys;
 mod objects;
 mod omissions;
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use plimsoll_mysql_backend::feed::Ask;
 use plimsoll_mysql_backend::feed::snapshot::export::Export;
+use plimsoll_mysql_backend::seed::message::Question;
 use plimsoll_node::explain::{Code, Coded};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -40,6 +42,9 @@ const UNINSTALL: &str = "DROP PROCEDURE IF EXISTS plimsoll.wait_if_listed, plims
                          DROP FUNCTION IF EXISTS plimsoll.latest_timestamp; DROP TABLE IF EXISTS plimsoll.latest_commit; \
                          DROP TABLE plimsoll.differences, plimsoll.checkpoint, plimsoll.source, plimsoll.tables; \
                          DO $$ BEGIN IF NOT EXISTS (TABLE plimsoll.replacements) THEN DROP TABLE plimsoll.replacements; END IF; END $$";
+
+const UNKNOWN_ZONE: &str = "the source's time zone is not known here, so DATETIME columns that are set to \
+    CURRENT_TIMESTAMP get the time in that of each PostgreSQL session";
 
 /// Why a copy with masked columns does not become an application's database.
 pub const MASKED: &str = "the copy lacks the values of its excluded or hashed columns. Run mirror with \
@@ -212,7 +217,15 @@ async fn convert(
         (complete_position(member, session, force).await?, Catalog::read(session).await?);
     let selection = Selection::new(&member.config);
     let databases = databases(&catalog, &selection);
-    let objects = Objects::read(export.map(|_| ask), &databases).await;
+    let mut objects = Objects::read(export.map(|_| ask), &databases).await;
+    let zone = match export {
+        Some(_) => {
+            let question = Question { default_zone: true, ..Question::default() };
+            clock::zone(session, member.ask(question).await?).await?
+        }
+        None => None,
+    };
+    objects.warnings.extend(zone.is_none().then(|| UNKNOWN_ZONE.to_owned()));
     let mut work = Work {
         session,
         created: [("tables".to_owned(), catalog.layouts.len() as u64)].into(),
@@ -222,7 +235,7 @@ async fn convert(
     let late = stopped.iter().map(|name| Omission::new("later changes of stopped tables", name));
     work.omitted.extend(late);
     work.omitted.extend(objects.omissions(&catalog, export));
-    let limits = Box::pin(work.tables(&catalog, &selection, export)).await?;
+    let limits = Box::pin(work.tables(&catalog, &selection, (export, zone.as_deref()))).await?;
     let mut coverage = Coverage::Unknown;
     if let Some(export) = export {
         let has_all = stopped.is_empty()
@@ -273,7 +286,7 @@ impl Work<'_> {
         &mut self,
         catalog: &Catalog,
         selection: &Selection,
-        export: Option<&Export>,
+        (export, zone): (Option<&Export>, Option<&str>),
     ) -> Result<Vec<String>, Error> {
         let shown = export.and_then(|export| schema_of(export, selection).ok()).unwrap_or_default();
         let exported = export.iter().flat_map(|export| &export.tables);
@@ -297,6 +310,7 @@ impl Work<'_> {
                 shown: shown.tables.get(name),
                 sql: definitions.get(name).map(|sql| &**sql),
                 is_djangos: catalog.is_djangos(&name.database),
+                zone,
             };
             self.omitted.extend(omissions::of_table(original));
             for step in steps::of(self.session, original).await? {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use tokio_postgres::Client;
 
+use super::clock;
 use crate::Error;
 use crate::layout::names::{self, literal, quoted, with_suffix};
 use crate::layout::{Layout, Method, Type};
@@ -31,6 +32,8 @@ pub(super) struct Original<'a> {
     pub sql: Option<&'a str>,
     /// Its database is a Django project's.
     pub is_djangos: bool,
+    /// From [`clock::zone`].
+    pub zone: Option<&'a str>,
 }
 
 impl Original<'_> {
@@ -84,7 +87,8 @@ pub(super) async fn of(client: &Client, original: Original<'_>) -> Result<Vec<St
             steps.push(original.step("defaults", &column.name, value.map(set)));
         }
         if column.on_update_now {
-            let sql = on_update(layout, at, &column.kind);
+            let now = clock::now(&column.kind, stored.kind, original.zone);
+            let sql = now.map(|now| on_update(layout, at, &now));
             steps.push(original.step("ON UPDATE CURRENT_TIMESTAMP", &column.name, sql));
         }
     }
@@ -148,29 +152,24 @@ async fn free_name(
 /// As at the source, the column `at` changes only with another one, and not if the statement assigns it, even its own value.
 ///
 /// Only a trigger `OF` the column can tell the latter. Triggers run in the order of their names, so it tells the next one.
-fn on_update(layout: &Layout, at: usize, kind: &Kind) -> Result<String, String> {
+fn on_update(layout: &Layout, at: usize, now: &str) -> String {
     let (table, stored) = (layout.quoted(), &layout.columns[at]);
-    let (Kind::Datetime(digits) | Kind::Timestamp(digits), Type::Timestamp | Type::Timestamptz) =
-        (kind, stored.kind)
-    else {
-        return Err(format!("it is stored as {}", stored.kind));
-    };
-    let (column, unit) = (quoted(&stored.name), 10_u32.pow(6_u32.saturating_sub((*digits).into())));
+    let column = quoted(&stored.name);
     let name = names::table(&format!("{}_{}_on_update", layout.name, stored.name));
     let function = format!("{}.{}", quoted(&layout.schema), quoted(&name));
     let body = literal(&format!(
         "BEGIN\n\
          IF TG_NARGS > 0 THEN PERFORM set_config('on_update.assigned', 'on', true);\n\
          ELSIF current_setting('on_update.assigned', true) = 'on' THEN PERFORM set_config('on_update.assigned', '', true);\n\
-         ELSIF NEW *<> OLD THEN NEW.{column} := date_bin('{unit} microseconds', statement_timestamp(), timestamptz 'epoch');\n\
+         ELSIF NEW *<> OLD THEN NEW.{column} := {now};\n\
          END IF;\nRETURN NEW;\nEND"
     ));
     let each = format!("ON {table} FOR EACH ROW EXECUTE FUNCTION {function}");
-    Ok(format!(
+    format!(
         "CREATE FUNCTION {function}() RETURNS trigger LANGUAGE plpgsql AS {body}; \
          CREATE TRIGGER on_update_{at}_assigned BEFORE UPDATE OF {column} {each}('assigned'); \
          CREATE TRIGGER on_update_{at}_stamp BEFORE UPDATE {each}()"
-    ))
+    )
 }
 
 /// Lets applications name the tables without their schema, as they do at the source.
@@ -229,7 +228,12 @@ fn default(
     column: &Column,
     stored: Type,
 ) -> Option<Result<String, String>> {
-    let mut default = column.default.as_ref()?;
+    let implicit = match &column.kind {
+        Kind::Enum(labels) if !column.nullable && column.generated.is_none() => labels.first(),
+        _ => None,
+    };
+    let implicit = implicit.cloned().map(ColumnDefault::Literal);
+    let mut default = column.default.as_ref().or(implicit.as_ref())?;
     if let (Kind::Timestamp(_), ColumnDefault::Literal(text)) = (&column.kind, default)
         && !is_zero_date(text)
     {
@@ -243,16 +247,13 @@ fn default(
         default = in_utc;
     }
     Some(match default {
+        ColumnDefault::Literal(text) if text.contains('?') => {
+            Err(format!("{text:?}, where the source may show ? for an emoji or another character"))
+        }
         ColumnDefault::Literal(text) => {
             constant(text, &column.kind, stored).ok_or_else(|| format!("{text:?}"))
         }
-        ColumnDefault::Now => match (&column.kind, stored) {
-            (
-                Kind::Datetime(digits) | Kind::Timestamp(digits),
-                Type::Timestamp | Type::Timestamptz,
-            ) => Ok(format!("CURRENT_TIMESTAMP({digits})")),
-            _ => Err("CURRENT_TIMESTAMP".to_owned()),
-        },
+        ColumnDefault::Now => clock::now(&column.kind, stored, original.zone),
         ColumnDefault::Expression(sql) => {
             bits_or_bytes(sql, &column.kind, stored).ok_or_else(|| sql.clone())
         }
