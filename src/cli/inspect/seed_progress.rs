@@ -41,6 +41,8 @@ pub(in crate::cli) fn describe(seeding: &Seeding) -> String {
     if (*bytes_total, *tables_total) == (0, 0) {
         return format!("copying from {from}");
     }
+    // The first few rows say nothing about the rate.
+    let eta_seconds = eta_seconds.filter(|_| *bytes >= (bytes_total / 100).min(1 << 20));
     let (bytes, total) = (HumanBytes(*bytes), HumanBytes(*bytes_total));
     let eta = eta_seconds
         .map(|seconds| format!(", {} left", HumanDuration(Duration::from_secs(seconds))));

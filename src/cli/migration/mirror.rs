@@ -152,7 +152,8 @@ fn follow(
 ) -> anyhow::Result<ExitCode> {
     note(format!("mirroring {}; the state is in {}", source.description, state.path.display()));
     note(format!("check it with {} and {}", advice::command("status"), advice::command("verify")));
-    let mut mirror = Mirror { may_resync: args.resync, ..Mirror::default() };
+    let mut mirror =
+        Mirror { may_resync: args.resync, must_end: args.until.is_some(), ..Mirror::default() };
     let past_gap = "pass --resync, which copies the tables again in place".to_owned();
     let cluster = Embedded::start(state, config, past_gap)?;
     let cluster = cluster.with_metrics(&args.embedded)?.until(args.until)?;
@@ -250,6 +251,8 @@ fn refuse_unmatched(entry: &str, tables: &[String]) -> Result<(), Coded> {
 #[derive(Default)]
 struct Mirror {
     may_resync: bool,
+    /// It has `--until`.
+    must_end: bool,
     /// The source's agent has not acted on the request yet.
     has_resynced: bool,
     /// The last one shown.
@@ -260,19 +263,26 @@ struct Mirror {
 
 impl Mirror {
     /// Returns whether the target has one of the [`OBSTACLES`]. [`Embedded`] shows its beginning and its end.
-    fn repeat_obstacle(&mut self, target: &MemberStatus) -> bool {
+    ///
+    /// # Errors
+    /// The run must end, and the obstacle lasts until a person acts.
+    fn repeat_obstacle(&mut self, target: &MemberStatus) -> Result<bool, Coded> {
         let obstacle = target.alarms.iter().find(|alarm| OBSTACLES.contains(&alarm.code));
         let Some(Coded { code, text }) = obstacle else {
             self.failing = None;
-            return false;
+            return Ok(false);
         };
         let (since, shown) = self.failing.get_or_insert((Instant::now(), Instant::now()));
         if shown.elapsed() >= PROGRESS_EVERY {
+            let is_copying = target.seeding.as_ref().is_some_and(|it| it.error.is_none());
+            if self.must_end && !is_copying && *code != Code::POSTGRES_UNAVAILABLE {
+                return Err(Coded::new(*code, text));
+            }
             *shown = Instant::now();
             let seconds = since.elapsed().as_secs();
             note(format!("warning: for {seconds} s now: {text} ({code})"));
         }
-        true
+        Ok(true)
     }
 
     fn on_status(&mut self, cluster: &mut Embedded, status: &Status) -> anyhow::Result<()> {
@@ -291,7 +301,7 @@ impl Mirror {
             return Err(cluster.failure(&alarm));
         }
         let is_stopped = target.seeding.as_ref().is_some_and(|it| it.phase == SEED_STOPPED);
-        if self.repeat_obstacle(target) && !is_stopped {
+        if self.repeat_obstacle(target)? && !is_stopped {
             // Each new attempt would otherwise print its phases.
             if let Some(seeding) = target.seeding.as_ref().filter(|it| it.error.is_none()) {
                 cluster.progress(format!("copy: {}", describe(seeding)));

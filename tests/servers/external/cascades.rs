@@ -138,6 +138,14 @@ async fn reading_and_refusals() -> Result<()> {
     }
     equals(&server, &tail, "b", &[]).await?;
     ensure!(consumed(&tail.changes()?, "text").get("1") == Some(&None));
+
+    // Of two stops, the earlier one is reported.
+    tail.stop(Signal::Kill).await?;
+    server
+        .run("USE shop; ALTER TABLE b MODIFY id VARCHAR(9); DELETE FROM root WHERE id = 6")
+        .await?;
+    tail.start()?;
+    tail.fails_with("changes the rows or keys of shop.b without row events").await?;
     server.only_read()
 }
 

@@ -294,7 +294,8 @@ async fn new_rows_get_the_sources_defaults(_: crate::support::Flavor) -> Result<
         // In the second half of a second, rounding gives the next one.
         rows(&app, "SET TimeZone = 'Asia/Tokyo'; SELECT pg_sleep(1.55 - extract(epoch FROM clock_timestamp()) % 1)").await?;
         let before = server.rows(now).await?.concat();
-        rows(&app, &format!("INSERT INTO {table} (id) VALUES (1); UPDATE {table} SET n = 1")).await?;
+        rows(&app, &format!("INSERT INTO {table} (id) VALUES (1); UPDATE {table} SET n = 1"))
+            .await?;
         let after = server.rows(now).await?.concat();
         let between = format!("BETWEEN date_trunc('second', timestamp '{before}') AND '{after}'");
         let checks = format!(

@@ -93,7 +93,15 @@ impl Server {
              general_log=ON\ngeneral_log_file={at}/general.log\n{more}\n"
         );
         fs::write(home.path().join("my.cnf"), options)?;
-        let mut server = Server { kind, port, environment: Vec::new(), installation, home, process: None, _ports: ports };
+        let mut server = Server {
+            kind,
+            port,
+            environment: Vec::new(),
+            installation,
+            home,
+            process: None,
+            _ports: ports,
+        };
         server.restart().await?;
         server.run(&format!("SET sql_log_bin = 0; {ACCOUNTS}")).await?;
         Ok(server)

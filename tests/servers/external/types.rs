@@ -52,6 +52,13 @@ async fn advice_can_be_followed_as_printed(_: Flavor) -> Result<()> {
         mirror.start()?;
         mirror.says("applying").await
     };
+    // A run that is to end does not wait for a person.
+    mirror.stop(Signal::Interrupt).await?;
+    mirror.restart_with(&command, "--until now")?;
+    mirror.fails_with("PLM561").await?;
+    mirror.arguments.clone_from(&command);
+    mirror.start()?;
+    mirror.says("PLM561").await?;
     let advice = printed(&mirror, "source, or restart mirror with ", ", or")?;
     follow(&mut mirror, advice).await?;
     has(&postgres, "SELECT body FROM shop.notes", &["a\u{fffd}"]).await?;

@@ -371,7 +371,7 @@ impl Replica {
             self.forget_plans();
         }
         if step.has_new_server() && self.catalog.schema.context.lacks_row_metadata {
-            self.read_definitions_again("another server is the source".to_owned());
+            self.read_definitions_again("the source may be another server now".to_owned());
         }
         if step.is_gap() {
             self.doubt_all("the log has a gap").await?;

@@ -141,15 +141,21 @@ impl Indexed {
         Ok(())
     }
 
-    /// Delivers all that the sink has, and keeps its position.
-    fn settle(&mut self) -> io::Result<()> {
-        self.commit()?;
+    /// Delivers all that the sink has, and keeps its position. The sink has only earlier lines than one that has failed
+    /// here, so its own failure comes first.
+    fn settle(&mut self) {
+        if let Err(error) = self.commit() {
+            self.failure.get_or_insert(error);
+            return;
+        }
         let outlet = &mut self.tracker.outlet;
         let finished = outlet.flush().and_then(|()| outlet.sink.finish());
         let covered = self.covered.take().map(|(token, _)| token);
         self.durable = outlet.delivered.take().or(covered).or(self.durable.take());
-        self.durable = finished?.or(self.durable.take());
-        Ok(())
+        match finished {
+            Ok(token) => self.durable = token.or(self.durable.take()),
+            Err(error) => self.failure = Some(error),
+        }
     }
 }
 
@@ -189,8 +195,7 @@ impl Sink for Indexed {
             self.failure = self.go_on().err();
         }
         if self.failure.is_some() {
-            // The first failure is the one to report.
-            let _ = self.settle();
+            self.settle();
         }
         match self.durable.take() {
             Some(token) => Ok(Some(token)),
@@ -199,8 +204,8 @@ impl Sink for Indexed {
     }
 
     fn finish(&mut self) -> io::Result<Option<String>> {
-        let settled = self.settle();
-        self.failure.take().map_or(settled, Err).map(|()| self.durable.take())
+        self.settle();
+        self.failure.take().map_or_else(|| Ok(self.durable.take()), Err)
     }
 
     fn stored(&mut self, token: &str) {
