@@ -187,7 +187,15 @@ pub async fn conflicts(shop: &Shop) -> Result<()> {
     )
     .await?;
     let gtid = shop.commit("DELETE FROM zoned").await?;
-    shop.print_from_log(&gtid, &[]).await?;
+    let printed = shop.print_from_log(&gtid, &[]).await;
+    let dump = plimsoll(&["log", "dump", &shop.log]).await?;
+    if !dump.lines().any(|line| line.contains("delete shop.zoned") && line.contains(r#""h":"#)) {
+        ensure!(
+            printed.is_err_and(|it| it.to_string().contains("partial row images for shop.zoned"))
+        );
+        return Ok(());
+    }
+    printed?;
     shop.conflicts(&["id=1 cannot be stored as it was"]).await?;
     shop.print_from_log(&gtid, &["--format", "binlog"]).await?;
     shop.pipe(&[]).await?;

@@ -27,14 +27,16 @@ pub fn inverse(event: &Event, table: &TableMap, on: Checksum) -> Result<Option<E
     Event::new(rebuild(event, &rows, inverted(rows), &images, on)?).map(Some)
 }
 
-/// As [`inverse`], for only the row that begins at `offset`. The result ends its statement.
+/// As [`inverse`], for only the row that begins at `offset`. The result ends its statement. The caller must know that
+/// the images lack only generated columns. `None` for a partial JSON update.
 pub(crate) fn inverse_of_row(
     event: &Event,
     (table, offset): (&TableMap, usize),
     on: Checksum,
 ) -> Result<Option<Bytes>, Error> {
     let rows = RowsEvent::decode(event.header.kind, event.body(on)?)?;
-    let images = rows.row_images(table, offset, |_| {})?.filter(|_| rows.is_whole(table));
+    let images = rows.row_images(table, offset, |_| {})?;
+    let images = images.filter(|_| rows.kind != EventKind::PARTIAL_UPDATE_ROWS);
     let mut back = inverted(rows);
     back.flags |= RowsEvent::STATEMENT_END;
     images.map(|[first, second]| rebuild(event, &rows, back, &[second, first], on)).transpose()

@@ -249,7 +249,8 @@ impl Changes {
         Ok(())
     }
 
-    /// The raw table map and rows event that undo the last change. `None` unless that was a row with whole images.
+    /// The raw table map and rows event that undo the last change, as far as its images have the row. `None` after a
+    /// statement or a partial JSON update.
     pub fn inverse_of_last(&self) -> Result<Option<Vec<u8>>, Error> {
         let Some((event, table, _)) = &self.rows else { return Ok(None) };
         let (checksum, id) = (self.dialect.checksum, table.id());

@@ -20,6 +20,8 @@ pub(super) struct Target {
     pub format: Format,
     /// The columns that are not generated.
     pub stored: Vec<usize>,
+    /// The generated columns that keep a value from the writer's time zone. Newer MariaDB releases do not log them.
+    zoned: Vec<usize>,
     /// Empty if it has no primary key among those.
     pub key: Vec<usize>,
     /// Those at the log's end.
@@ -92,6 +94,12 @@ impl Target {
         let columns = definition.columns.iter().enumerate();
         let stored: Vec<_> =
             columns.filter(|(_, it)| it.generated.is_none()).map(|it| it.0).collect();
+        let is_zoned = |at: &usize| {
+            let column = &definition.columns[*at];
+            column.generated == Some(Generated::Stored)
+                && schema::depends_on_zone(&definition, column)
+        };
+        let zoned = (0..definition.columns.len()).filter(is_zoned).collect();
         let has_key = logged.key.iter().all(|it| stored.contains(it));
         let key = if has_key { logged.key.clone() } else { Vec::new() };
         Ok(Target {
@@ -99,6 +107,7 @@ impl Target {
             definition,
             format,
             stored,
+            zoned,
             key,
             references,
             cascading,
@@ -118,7 +127,7 @@ impl Target {
         let table = || self.logged.display();
         let referenced = self.references.iter().flat_map(|it| &it.columns);
         for image in row.before.iter().chain(&row.after) {
-            for &column in self.stored.iter().chain(referenced.clone()) {
+            for &column in self.stored.iter().chain(&self.zoned).chain(referenced.clone()) {
                 let value = value(image, column).ok_or_else(|| Obstacle::PartOfRow(table()))?;
                 if !self.is_expressible(column, value) {
                     let name = &self.definition.columns[column].name;
