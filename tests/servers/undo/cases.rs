@@ -177,10 +177,15 @@ pub async fn conflicts(shop: &Shop) -> Result<()> {
     shop.has(&before).await?;
     Box::pin(interruptions(shop)).await?;
     shop.has(&before).await?;
-    if shop.flavor == Flavor::Mysql {
-        return Ok(());
+    if shop.flavor == Flavor::Mariadb {
+        Box::pin(stored_in_another_zone(shop)).await
+    } else {
+        Ok(())
     }
-    // The script's time zone gives another hour.
+}
+
+/// The script's time zone gives another hour.
+async fn stored_in_another_zone(shop: &Shop) -> Result<()> {
     shop.run(
         "CREATE TABLE zoned (id INT PRIMARY KEY, at TIMESTAMP NULL, h INT AS (HOUR(at)) STORED); \
               INSERT INTO zoned (id, at) VALUES (1, '2020-01-01 12:00:00')",
