@@ -64,7 +64,8 @@ async fn advice_can_be_followed_as_printed(_: Flavor) -> Result<()> {
     has(&postgres, "SELECT body FROM shop.notes", &["a\u{fffd}"]).await?;
 
     server.run("UPDATE shop.t SET `it's ön` = 2").await?;
-    mirror.says("PLM561").await?;
+    // This run may have shown the last error again.
+    mirror.says("cannot hold the number 2").await?;
     let advice = printed(&mirror, "restart mirror with ", " (PLM561)")?;
     follow(&mut mirror, advice).await?;
 
