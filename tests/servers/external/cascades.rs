@@ -122,6 +122,10 @@ async fn reading_and_refusals() -> Result<()> {
     );
 
     tail.arguments.clone_from(&command);
+    refusals(&server, &mut tail).await
+}
+
+async fn refusals(server: &Server, tail: &mut Job) -> Result<()> {
     server.run("USE shop; DELETE FROM root WHERE id = 4; CREATE TABLE names (id VARCHAR(9) PRIMARY KEY); \
                 CREATE TABLE text (id INT PRIMARY KEY, v VARCHAR(9)); \
                 ALTER TABLE text ADD FOREIGN KEY (v) REFERENCES names (id) ON DELETE CASCADE; \
@@ -132,11 +136,11 @@ async fn reading_and_refusals() -> Result<()> {
     tail.start()?;
     for words in ["some are not plain ASCII", "it has no primary key"] {
         tail.fails_with(words).await?;
-        let (mut command, more) = (tail.arguments.clone(), remedy(&tail, "--exclude-tables")?);
+        let (mut command, more) = (tail.arguments.clone(), remedy(tail, "--exclude-tables")?);
         command.retain(|word| word != "--change-filters");
         tail.restart_with(&command, &more)?;
     }
-    equals(&server, &tail, "b", &[]).await?;
+    equals(server, tail, "b", &[]).await?;
     ensure!(consumed(&tail.changes()?, "text").get("1") == Some(&None));
 
     // Of two stops, the earlier one is reported.

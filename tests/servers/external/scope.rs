@@ -72,6 +72,8 @@ async fn only_the_chosen_database_is_stored(kind: Kind) -> Result<()> {
     let (state, command) = (tail.state()?, tail.arguments.clone());
     for log in [state.join("agent/log"), mirror.state()?.join("agent/log")] {
         ensure!(!log_has(&log, "a-salary")? && !log_has(&log, "IDENTIFIED")?, "{}", log.display());
+        let undo = format!("log undo lsn:5 --log {}", log.display());
+        Job::new(&undo)?.fails_with("only one database's part").await?;
     }
 
     let whole = format!(

@@ -30,6 +30,8 @@ use crate::binlog::{
 };
 use crate::changes::{Dialect, Error};
 
+/// In the data directory of an agent whose log has only one database: [`Dependencies`] as JSON.
+pub const DEPENDENCIES_FILE: &str = "dependencies.json";
 /// In an agent's data directory: [`Filter::new_unchecked`] as JSON.
 pub const UNCHECKED_FILE: &str = "unchecked_writes.json";
 /// Of the tables that it names.

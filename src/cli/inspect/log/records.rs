@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::Context;
+use plimsoll_mysql::capture_filter::DEPENDENCIES_FILE;
 use plimsoll_mysql_backend::restore::{History, LogDirectory};
 use plimsoll_node::config::{AgentPart, ConfigFile};
 use tokio::runtime::Runtime;
@@ -12,6 +13,7 @@ use super::archive::{only_one, place};
 use crate::archive::Archive;
 use crate::explain::{Code, Coded};
 use crate::terminal::default_config;
+use crate::terminal::failure::Usage;
 
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Records {
@@ -56,8 +58,13 @@ impl Records {
             has_archive.then(|| place(self.archive.as_deref(), configured)).transpose()?;
         let own =
             agent.as_ref().map(|agent| agent.log_dir()).filter(|dir| !has_archive || dir.exists());
-        let reader =
-            self.log.clone().or(own).map(|dir| super::open_copy(&dir, needs_end)).transpose()?;
+        let dir = self.log.clone().or(own);
+        if dir.as_ref().is_some_and(|dir| dir.join("..").join(DEPENDENCIES_FILE).exists()) {
+            let text = "the log of `tail --source` or `mirror` has only one database's part of each \
+                        transaction. Use the log or the archive of a cluster";
+            return Err(Usage(text.to_owned()).into());
+        }
+        let reader = dir.map(|dir| super::open_copy(&dir, needs_end)).transpose()?;
         let cluster = match (&reader, self.cluster) {
             (Some(reader), Some(cluster)) if reader.cluster() != cluster => {
                 let text = format!("the log is of cluster {}, not {cluster}", reader.cluster());

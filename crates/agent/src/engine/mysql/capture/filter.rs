@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use plimsoll_mysql::capture_filter::{Dependencies, Filter, Scope, UNCHECKED_FILE};
+use plimsoll_mysql::capture_filter::{
+    DEPENDENCIES_FILE, Dependencies, Filter, Scope, UNCHECKED_FILE,
+};
 use plimsoll_mysql::changes::Dialect;
 use plimsoll_mysql::server::{self, Session, text};
 use plimsoll_mysql::sql::quoted;
@@ -14,7 +16,6 @@ use plimsoll_node::config::AgentConfig;
 use plimsoll_node::explain::Code;
 use wal::{Disk, EpochStart};
 
-const FILE: &str = "dependencies.json";
 const SYSTEM: &str = "('mysql','sys','information_schema','performance_schema')";
 /// A lock wait timeout, a deadlock, and an interrupted statement.
 const PASSING: [u16; 3] = [1205, 1213, 1317];
@@ -44,7 +45,7 @@ impl StoredFilter {
             folds_case: folding.as_deref() != Some("0"),
             keeps_passwords: spool.keeps_passwords,
         };
-        let path = config.data_dir.join(FILE);
+        let path = config.data_dir.join(DEPENDENCIES_FILE);
         let stored: Option<Dependencies> =
             Disk::system().read(&path)?.and_then(|json| serde_json::from_slice(&json).ok());
         let (is_stored, mut dependencies) = (stored.is_some(), stored.unwrap_or_default());
@@ -74,10 +75,10 @@ impl StoredFilter {
         let kept = self.filter.apply(tailed);
         if let Some(dependencies) = self.filter.new_dependencies()
             && let Err(error) =
-                Disk::system().replace(&self.data_dir.join(FILE), &json(dependencies))
+                Disk::system().replace(&self.data_dir.join(DEPENDENCIES_FILE), &json(dependencies))
         {
             // Without the file, the next epoch asks the server again.
-            let is_removed = super::remove(&self.data_dir, FILE).is_ok();
+            let is_removed = super::remove(&self.data_dir, DEPENDENCIES_FILE).is_ok();
             tracing::info!(error = causes(&error), is_removed, "cannot store the foreign keys");
         }
         if let Some(tables) = self.filter.new_unchecked()
