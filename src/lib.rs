@@ -1,7 +1,7 @@
 //! Plimsoll: a replication log shipper beside an unmodified MySQL or MariaDB source.
 //!
 //! This crate holds the command line and the playground, and re-exports the crates in `crates/` for them and
-//! the tests. ARCHITECTURE.md has the data flow, the invariants and the layering.
+//! the tests. ARCHITECTURE.md has the data flow and the layering.
 
 pub use plimsoll_agent as agent;
 pub use plimsoll_coordinator as coordinator;

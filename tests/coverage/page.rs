@@ -13,7 +13,7 @@ use crate::support::Flavor;
 const HEAD: &str = "# Binlog event and column type coverage
 
 Every event in the source's binlog is applied, is passed through, or stops replication with its position and the reason.
-None is skipped silently ([I9](../../ARCHITECTURE.md#i9-no-silent-skip)).
+None is skipped silently ([I9](../internals/invariants.md#i9-no-silent-skip)).
 
 This page is generated from the test cases in `tests/coverage/`, which run on real servers. Each case writes to a source,
 checks that the binlog has the expected event and column types, and compares each replica with the source, row by row and

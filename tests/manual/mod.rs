@@ -24,7 +24,7 @@ fn root() -> &'static Path {
 }
 
 fn pages() -> Vec<PathBuf> {
-    let folders = ["", "examples", "schemas", "wal", "fuzz", "crates/node/src/explain/pages"];
+    let folders = ["", "examples", "schemas", "wal", "fuzz"];
     let files =
         folders.iter().flat_map(|folder| fs::read_dir(root().join(folder)).expect("a folder"));
     let files = files.map(|entry| entry.expect("a file").path());
@@ -82,7 +82,9 @@ fn the_contents_page_lists_every_page() {
     let contents = prose(&docs.join("README.md"));
     for page in pages_below(&docs) {
         let name = page.strip_prefix(&docs).expect("a page of the manual").display().to_string();
-        let listed = name == "README.md" || contents.contains(&format!("]({name})"));
+        // reference/errors.md lists the error pages.
+        let is_exempt = name == "README.md" || name.starts_with("errors/");
+        let listed = is_exempt || contents.contains(&format!("]({name})"));
         assert!(listed, "add {name} to docs/README.md");
     }
 }

@@ -13,7 +13,7 @@
 //!
 //! `roles::play_role` starts the role. For MySQL, start reading at `engine::mysql::source` for a commit, at
 //! `source::role` for a promotion, and at `engine::mysql::replica::repair` for the repair of a diverged replica.
-//! Numbers such as I3 name the invariants in ARCHITECTURE.md.
+//! Numbers such as I3 name the invariants in docs/internals/invariants.md.
 
 use plimsoll_node::Error;
 

@@ -44,10 +44,7 @@ fn errors() -> String {
     for line in list().lines() {
         let (code, title) = line.trim_start().split_once("  ").unwrap_or((line, ""));
         page += &match line.starts_with(' ') {
-            true => format!(
-                "| [{code}](../../crates/node/src/explain/pages/{code}.md) | {} |\n",
-                cell(title)
-            ),
+            true => format!("| [{code}](../errors/{code}.md) | {} |\n", cell(title)),
             false => format!("\n## {code}: {title}\n\n| Code | Meaning |\n|---|---|\n"),
         };
     }
@@ -162,7 +159,7 @@ mod tests {
     fn the_error_page_is_current_and_links_every_page() {
         let stored = std::fs::read_to_string(docs().join("errors.md")).unwrap();
         assert!(stored == errors(), "run: plimsoll reference errors > docs/reference/errors.md");
-        let pages = "../../crates/node/src/explain/pages";
+        let pages = "../errors";
         for file in std::fs::read_dir(docs().join(pages)).unwrap() {
             let link = format!("({pages}/{})", file.unwrap().file_name().display());
             assert!(stored.contains(&link), "{link}");

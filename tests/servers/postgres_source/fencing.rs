@@ -143,7 +143,7 @@ async fn list_as_the_manual_says(
     saved: &std::path::Path,
     alarm: &str,
 ) -> Result<String> {
-    let page = include_str!("../../../crates/node/src/explain/pages/PLM579.md");
+    let page = include_str!("../../../docs/errors/PLM579.md");
     let recipe = page
         .split("`pg_waldump ")
         .nth(1)
