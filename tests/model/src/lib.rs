@@ -1,4 +1,4 @@
-//! The epoch protocol of `ARCHITECTURE.md`, for a model checker: append, flush, report, commit, promise,
+//! The epoch protocol of `docs/internals/invariants.md`, for a model checker: append, flush, report, commit, promise,
 //! adopt, joint change, crash, loss of a disk. It walks through every order in which that can happen to a few
 //! members. What database servers make of the log that comes of it is a second model, [`servers`];
 //! servers that answer OK without an ACK are a third, [`tail`]; timestamps and strong reads are a fourth, [`timestamps`].
