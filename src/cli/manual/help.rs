@@ -2,17 +2,20 @@
 
 use std::fmt::Write;
 
-/// The everyday ones come first.
+/// The README's four jobs come first.
 #[rustfmt::skip]
-const GROUPS: [(&str, &[&str]); 8] = [
+const GROUPS: [(&str, &[&str]); 11] = [
+    ("Stream changes", &["tail"]),
+    ("Move to PostgreSQL", &["mirror"]),
+    ("Protect a server", &["playground", "init", "invite", "join", "protect", "leave", "up"]),
+    ("Read your writes", &["router"]),
     ("Check a cluster", &["status", "events", "explain", "doctor", "verify"]),
-    ("Set up", &["playground", "init", "invite", "join", "protect", "leave", "up"]),
     ("Maintain", &["switchover", "pause", "resume", "restart", "member", "upgrade"]),
-    ("Stream, copy and back up", &["tail", "mirror", "reader", "hold", "backup-position", "restore"]),
+    ("Back up and restore", &["log", "hold", "backup-position", "restore"]),
     ("Migrate", &["attach", "detach", "cutover", "adopt"]),
     ("Repair", &["replica", "accept", "rejoin", "rewind", "resync", "promote", "release"]),
     ("Change settings", &["config", "quorum", "durability", "timestamp", "encrypt", "rotate"]),
-    ("Other", &["agent", "coordinator", "router", "log", "completions"]),
+    ("Other", &["agent", "coordinator", "reader", "completions"]),
 ];
 
 /// A help template that lists the subcommands of `root` by task. Clap has only one list.
