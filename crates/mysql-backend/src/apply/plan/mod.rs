@@ -6,6 +6,7 @@ pub mod compact;
 pub mod dependencies;
 pub mod run;
 pub mod join;
+mod pace;
 pub mod packet;
 pub mod pieces;
 pub mod schedule;

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use wal::{Epoch, Lsn, Timestamp};
 
+use super::pace::Pace;
+
 /// How much one server transaction may hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
@@ -16,8 +18,8 @@ pub struct Limits {
     pub items: usize,
     /// Bytes as sent. A larger single item still goes, alone.
     pub bytes: usize,
-    /// The target duration. A batch becomes visible as a whole, so a larger one delays its first transaction. A single
-    /// item may take longer.
+    /// The target duration. A batch becomes visible as a whole, so a larger one delays its first transaction. It is
+    /// longer where commits are slow.
     pub time: Duration,
 }
 
@@ -26,34 +28,6 @@ impl Default for Limits {
     /// per row outweighs the cost of a commit.
     fn default() -> Limits {
         Limits { items: 10_000, bytes: 8 << 20, time: Duration::from_millis(100) }
-    }
-}
-
-/// The batch size before any batch has been measured.
-const FIRST_ITEMS: usize = 200;
-
-/// How many items fit into a batch's target duration.
-#[derive(Debug, Clone, Copy)]
-struct Pace {
-    limits: Limits,
-    items: usize,
-}
-
-impl Pace {
-    fn new(limits: Limits) -> Pace {
-        Pace { limits, items: FIRST_ITEMS.min(limits.items) }
-    }
-
-    /// `items` took `time`. The size at most doubles or halves, so that one stall does not decide it. Only a full
-    /// batch can raise it.
-    fn took(&mut self, items: usize, time: Duration) {
-        let now = self.items;
-        let full = items >= now;
-        if time > self.limits.time && items > 1 {
-            self.items = (now / 2).max(1);
-        } else if full && time < self.limits.time / 2 {
-            self.items = (now * 2).min(self.limits.items);
-        }
     }
 }
 
@@ -159,7 +133,7 @@ impl<W> Scheduler<W> {
     pub fn new(limits: Limits) -> Scheduler<W> {
         Scheduler {
             limits,
-            pace: Pace::new(limits),
+            pace: Pace::new(limits.items, limits.time),
             waiting: VecDeque::new(),
             bytes: 0,
             open: false,
@@ -376,27 +350,6 @@ mod tests {
         ] {
             let visible = kinds.len() as u64;
             assert_eq!(steps(scheduler(9, 1_000, &kinds), visible), expected, "{kinds:?}");
-        }
-    }
-
-    #[test]
-    fn batches_grow_while_they_are_short_and_full_and_shrink_when_they_are_long() {
-        let limits = Limits { items: 1_000, bytes: 1 << 20, time: TIME };
-        let millis = Duration::from_millis;
-        for (before, items, took, after) in [
-            (200, 200, millis(10), 400),
-            (800, 800, millis(10), 1_000),
-            // Not full: it was all there was.
-            (200, 3, millis(1), 200),
-            (200, 200, millis(70), 200),
-            (200, 200, millis(101), 100),
-            (200, 20, millis(101), 100),
-            (1, 1, millis(500), 1),
-            (3, 2, millis(500), 1),
-        ] {
-            let mut pace = Pace { limits, items: before };
-            pace.took(items, took);
-            assert_eq!(pace.items, after, "{items} of {before} in {took:?}");
         }
     }
 

@@ -102,9 +102,10 @@ impl Tuner {
         self.failures = 0;
         let run_time = if backlog.is_on_disk { RUN_TIME_ON_DISK } else { RUN_TIME };
         if self.trial.is_none() {
-            // One session alone would apply at least its share, and no more than all of them.
+            // One session alone would apply at least its share. Runs do not shrink with the rate of several: where
+            // commits are slow, that would lower the rate again.
             let all = (rate * run_time.as_secs_f64()) as usize;
-            self.run_bytes = self.run_bytes.clamp(all / before, all);
+            self.run_bytes = if before == 1 { all } else { self.run_bytes.max(all / before) };
         }
         self.choose(rate, backlog);
         if self.sessions() != before {
@@ -250,6 +251,17 @@ mod tests {
             tuner.applied(500_000, Duration::from_millis(50), left(steps));
             assert_eq!(tuner.sessions(), 1);
         }
+    }
+
+    #[test]
+    fn slow_commits_do_not_shrink_the_runs() {
+        let mut tuner = Tuner::new(Some("4"));
+        apply(&mut tuner, [1000; 4], 3);
+        let before = tuner.run_bytes();
+        for _ in 0..500 {
+            tuner.applied(tuner.run_bytes(), Duration::from_millis(60), Backlog::LONG);
+        }
+        assert_eq!(tuner.run_bytes(), before);
     }
 
     #[test]
