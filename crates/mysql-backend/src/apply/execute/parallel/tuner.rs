@@ -15,6 +15,8 @@ const RUN_TIME: Duration = Duration::from_millis(25);
 /// A longer run reads more of its rows in key order, and so fewer pages.
 const RUN_TIME_ON_DISK: Duration = Duration::from_millis(200);
 const FIRST_RUN_BYTES: usize = 64 << 10;
+/// The rate of several sessions does not make runs shorter than this.
+const SHRUNK_RUN_BYTES: usize = 32 << 10;
 /// More sessions must be so much faster.
 const GAIN: f64 = 1.1;
 /// A shorter backlog is not worth a trial, which may be slower.
@@ -102,10 +104,11 @@ impl Tuner {
         self.failures = 0;
         let run_time = if backlog.is_on_disk { RUN_TIME_ON_DISK } else { RUN_TIME };
         if self.trial.is_none() {
-            // One session alone would apply at least its share. Runs do not shrink with the rate of several: where
-            // commits are slow, that would lower the rate again.
+            // One session alone would apply at least its share, and no more than all of them.
             let all = (rate * run_time.as_secs_f64()) as usize;
-            self.run_bytes = if before == 1 { all } else { self.run_bytes.max(all / before) };
+            // Where commits are slow, shorter runs lower the rate again, and would shrink to nothing.
+            let most = if before == 1 { all } else { all.max(SHRUNK_RUN_BYTES) };
+            self.run_bytes = self.run_bytes.clamp(all / before, most);
         }
         self.choose(rate, backlog);
         if self.sessions() != before {
@@ -254,14 +257,13 @@ mod tests {
     }
 
     #[test]
-    fn slow_commits_do_not_shrink_the_runs() {
+    fn slow_commits_do_not_shrink_the_runs_to_nothing() {
         let mut tuner = Tuner::new(Some("4"));
-        apply(&mut tuner, [1000; 4], 3);
-        let before = tuner.run_bytes();
+        apply(&mut tuner, [8000; 4], 3);
         for _ in 0..500 {
             tuner.applied(tuner.run_bytes(), Duration::from_millis(60), Backlog::LONG);
         }
-        assert_eq!(tuner.run_bytes(), before);
+        assert!(tuner.run_bytes() >= SHRUNK_RUN_BYTES, "{}", tuner.run_bytes());
     }
 
     #[test]
