@@ -95,7 +95,10 @@ async fn live(play: &Playground, flavor: Flavor) -> Result<Past> {
     let log = play.server("s2")?.agent.log;
     let find =
         ["log", "find", &log.to_string_lossy(), "--statement", "drop table shop.orders", "--json"];
-    let drop: Value = serde_json::from_str(&plimsoll(&find).await?)?;
+    // On MySQL, it also warns of the row changes that have no text.
+    let found = Command::new(PLIMSOLL).args(find).output().await?;
+    ensure!(found.status.success(), "{found:?}");
+    let drop: Value = serde_json::from_slice(&found.stdout)?;
     wait::until("the DROP is archived", SOON, async || {
         let status = http::json(&source.agent.http, "/v1/status").await?;
         ensure!(status["log"]["archived"].as_u64() > drop["lsn"].as_u64(), "{status}");
