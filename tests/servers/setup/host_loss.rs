@@ -12,7 +12,7 @@ use super::writer::{self, Writer};
 use crate::support::network::Cable;
 use crate::support::{Context, Flavor, Result, ensure, on_one_flavor, sql, wait};
 
-on_one_flavor!(mariadb, Mariadb, the_cluster_survives_the_loss_of_each_host);
+on_one_flavor! { mariadb, Mariadb, #[long] the_cluster_survives_the_loss_of_each_host }
 
 const ROUTER_PORT: u16 = 3307;
 
@@ -228,6 +228,8 @@ async fn two_hosts_are_lost([db1, db2, db3]: &mut [Host<'_>; 3]) -> Result<()> {
     .await?;
     db1.run("plimsoll quorum degrade --i-accept-data-loss").await?.failed_with("pass --yes")?;
     db1.run("plimsoll promote --force --yes").await?.succeeded()?;
+    // Nodes that join one that was forced to go on alone can get other data.
+    ensure!(!db1.home.join("etc/data/coordinator/etcd").exists(), "the old etcd node goes on");
     let writer = Writer::start(db1);
     writer.goes_on().await?;
     db2.power_on().await?;

@@ -119,7 +119,10 @@ impl Manager {
                 self.peers.update(|own| own.recovers = false);
                 Box::pin(self.use_embedded(&store, &directory, &stop)).await?;
             } else if let Some(node) = directory.load()? {
-                Box::pin(self.use_etcd(&node, &directory, &stop)).await?;
+                match node.is_last {
+                    true => Box::pin(self.take_over(&node, &directory, &stop)).await?,
+                    false => Box::pin(self.use_etcd(&node, &directory, &stop)).await?,
+                }
             } else {
                 stop.run_until_cancelled(Box::pin(self.wait_for_a_store(&directory)))
                     .await
@@ -346,6 +349,7 @@ impl Manager {
                             cluster: roster.cluster,
                             id: node.id,
                             others: others.collect(),
+                            is_last: false,
                         };
                     }
                 }
@@ -369,10 +373,9 @@ impl Manager {
         }
         Transfer::forget(&self.managed.data_dir)?;
         self.peers.update(|own| own.node = Some(node.id.clone()));
-        let mut alone = false;
         loop {
             let local = self.connect(directory)?;
-            let process = directory.run(&node.others, alone);
+            let process = directory.run(&node.others, false);
             let ended = self.serve(&local, (node, directory, &process), stop).await;
             if let Ok(Some(Interruption::Move(to))) = &ended {
                 match Box::pin(self.prepare_move(&local.store, to)).await {
@@ -385,7 +388,7 @@ impl Manager {
                 }
             }
             process.stop().await;
-            alone = match ended? {
+            match ended? {
                 None => return Ok(()),
                 Some(Interruption::Removed) => {
                     info!("this host's etcd node was removed; deleting its data");
@@ -401,12 +404,41 @@ impl Manager {
                 }
                 Some(Interruption::Takeover) => {
                     warn!(code = %Code::COORDINATORS_LOST, "removing the other nodes from etcd");
-                    true
+                    return directory.save(&Node { is_last: true, ..node.clone() });
                 }
-                Some(Interruption::NewSecret | Interruption::Resign | Interruption::Move(_)) => {
-                    false
-                }
-            };
+                Some(Interruption::NewSecret | Interruption::Resign | Interruption::Move(_)) => {}
+            }
+        }
+    }
+
+    /// Makes the last node's content the embedded store. That node must not go on: after `--force-new-cluster`, its data
+    /// can differ from its own log, and so from that of any node that joins it (etcd issues 14009 and 20055).
+    async fn take_over(
+        &self,
+        node: &Node,
+        directory: &Directory,
+        stop: &CancellationToken,
+    ) -> anyhow::Result<()> {
+        let Local { store, .. } = self.connect(directory)?;
+        let process = directory.run(&node.others, true);
+        let reading = async {
+            wait_for_quorum(&store).await;
+            Transfer::read(&Configured::Etcd(store.clone()), self.peers.own().address.listen).await
+        };
+        let read = stop.run_until_cancelled(reading).await;
+        let is_broken = process.has_failed_twice();
+        process.stop().await;
+        match read {
+            Some(Ok(transfer)) => transfer.install(&self.managed.data_dir).await.map(drop),
+            Some(Err(_)) if is_broken => {
+                warn!(code = %Code::RECOVER, "etcd has lost its quorum for good; this host's node is set aside");
+                directory.set_aside()
+            }
+            Some(Err(error)) => {
+                warn_of_failed_move(&error);
+                Ok(())
+            }
+            None => Ok(()),
         }
     }
 
@@ -549,7 +581,7 @@ async fn copy(from: &Configured, to: &EtcdStore) -> anyhow::Result<Node> {
     }
     to.release().await;
     let id = to.members().await?.pop().context("etcd lists no node")?.id;
-    Ok(Node { cluster: document.state.cluster.to_string(), id, others: Vec::new() })
+    Ok(Node { cluster: document.state.cluster.to_string(), id, others: Vec::new(), is_last: false })
 }
 
 fn warn_of_failed_move(error: &anyhow::Error) {

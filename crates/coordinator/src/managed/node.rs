@@ -32,7 +32,7 @@ const RESTART_PAUSE: Duration = Duration::from_secs(3);
 /// A node cannot start if it has exited with an error this many times in a row, each within `STARTS_WITHIN`.
 const FAILED_STARTS: u32 = 6;
 const STARTS_WITHIN: Duration = Duration::from_secs(20);
-/// The time for etcd to hand over its leadership. It loses nothing if it is killed.
+/// The time for etcd to hand over its leadership. Then it is killed.
 const STOP_WITHIN: Duration = Duration::from_secs(2);
 
 /// The state is rewritten every second. Without these limits, etcd would keep every version, and 100,000 in memory.
@@ -58,6 +58,9 @@ pub(super) struct Node {
     pub id: String,
     /// `NAME=URL` of the nodes that it joins; none for the first node. etcd reads them only at its first start.
     pub others: Vec<String>,
+    /// An operator has given up the other nodes. This one starts only so that its content can be read.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_last: bool,
 }
 
 /// `etcd` in the coordinator's directory.
@@ -149,15 +152,15 @@ impl Directory {
         format!("https://127.0.0.1:{}", self.managed.client_port)
     }
 
-    /// Starts etcd, and restarts it when it exits. `alone`: its first start removes all other nodes.
-    pub fn run(&self, others: &[String], mut alone: bool) -> Process {
+    /// Starts etcd, and restarts it when it exits. `alone`: it removes all other nodes.
+    pub fn run(&self, others: &[String], alone: bool) -> Process {
         let (directory, others, stop) = (self.clone(), others.to_vec(), CancellationToken::new());
         let guard = stop.clone().drop_guard();
         let (counter, failed_starts) = watch::channel(0);
         let task = tokio::spawn(async move {
             while !stop.is_cancelled() {
                 let began = Instant::now();
-                let reason = match directory.start(&others, std::mem::take(&mut alone)).await {
+                let reason = match directory.start(&others, alone).await {
                     Ok(mut child) => {
                         match stop.run_until_cancelled(wait(&mut child, &counter)).await {
                             Some(status) => {

@@ -37,11 +37,16 @@ pub(super) struct Transfer {
 }
 
 impl Transfer {
-    /// Saves the content of `store`, which nothing may use any more.
-    pub async fn prepare(store: &Configured, folder: &Path, to: String) -> anyhow::Result<()> {
-        let (_, document) = store.load_document().await?.context("the embedded store is empty")?;
+    /// The content of `store`, which nothing may use any more.
+    pub async fn read(store: &Configured, to: String) -> anyhow::Result<Transfer> {
+        let (_, document) = store.load_document().await?.context("the store is empty")?;
         let history = store.load_history().await?.and_then(|bytes| String::from_utf8(bytes).ok());
-        let transfer = Transfer { id: rand::random(), to, document, history };
+        Ok(Transfer { id: rand::random(), to, document, history })
+    }
+
+    /// Reads and saves it.
+    pub async fn prepare(store: &Configured, folder: &Path, to: String) -> anyhow::Result<()> {
+        let transfer = Transfer::read(store, to).await?;
         let path = folder.join(FILE);
         replace_file(&path, &serde_json::to_vec(&transfer)?)
             .and_then(|()| sync(folder))
