@@ -151,6 +151,8 @@ async fn create(server: &Server) -> Result<()> {
     server
         .run("CREATE DATABASE shop; CREATE TABLE shop.private (v TEXT) SELECT 's3cret' AS v")
         .await?;
+    let parts = "PARTITION BY LIST COLUMNS (h_region) (PARTITION p VALUES IN ('s3cret'))";
+    server.run(&format!("CREATE TABLE shop.parted (n INT, h_region CHAR(9)) {parts}")).await?;
     for (table, id) in TABLES {
         let keys = "KEY (x_0), KEY (x_1, h_0), UNIQUE (h_4, n)";
         server

@@ -84,12 +84,25 @@ impl Exposure {
         let name = self.definitions.fold(own.0, own.1);
         let now: Vec<String> = logged.columns.iter().map(|it| it.name.clone()).collect();
         let before = self.columns.as_ref().and_then(|all| all.get(&name)).unwrap_or(&now);
-        let defined = self.definitions.table(logged).unwrap_or_default();
         refuse(&self.masks.replacements(&name, before, &now))
-            .and_then(|()| self.masks.check_generated(&defined))
+            .and_then(|()| self.check_generated(&name, self.definitions.table(logged)))
             .map_err(|why| Error::Exposed { lsn, why })?;
         self.columns.get_or_insert_default().insert(name, now);
         Ok(())
+    }
+
+    /// Without a `defined` table, it goes by a server's text.
+    pub fn check_generated(
+        &self,
+        name: &schema::TableName,
+        defined: Option<schema::Table>,
+    ) -> Result<(), String> {
+        match defined {
+            Some(defined) => self.masks.check_generated(&defined),
+            None => self.definitions.shown(name).map_or(Ok(()), |(context, sql)| {
+                self.masks.check_definition(&context, name, sql.as_bytes())
+            }),
+        }
     }
 
     /// For DDL that has been followed. `has_rows`: it may be a CREATE TABLE ... SELECT.

@@ -110,9 +110,14 @@ impl Masks {
         Some(format!("{}.{}", entry.text(), pattern.as_str()))
     }
 
-    /// Takes the defaults and labels of masked columns out of a definition that is stored at a target. Rows are decoded by
-    /// the labels, so with a key those are kept, encrypted.
+    /// Takes the defaults, labels and partition values of masked columns out of a definition that is stored at a target.
+    /// Rows are decoded by the labels, so with a key those are kept, encrypted.
     pub fn withhold(&self, table: &mut Table) {
+        if let Some(all) = &mut table.partitions
+            && all.key.take_if(|key| self.of_column(&table.name, &key.column).is_some()).is_some()
+        {
+            all.parts.clear();
+        }
         for column in &mut table.columns {
             if self.of_column(&table.name, &column.name).is_some() {
                 column.default = None;

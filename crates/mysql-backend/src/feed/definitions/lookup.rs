@@ -171,7 +171,7 @@ impl Lookup {
     }
 
     /// Of the context, what reading SHOW CREATE TABLE depends on.
-    fn showing(&mut self) -> Context {
+    pub fn showing(&mut self) -> Context {
         let Context { mariadb, lower_case_names, version, .. } = *self.tracked().context();
         Context { mariadb, lower_case_names, version, ..Context::default() }
     }

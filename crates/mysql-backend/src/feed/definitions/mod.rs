@@ -299,6 +299,13 @@ impl Definitions {
         self.with(|lookup| lookup.closest(logged))?
     }
 
+    /// A server's current `SHOW CREATE TABLE`, also if it is not understood, and the context for reading it.
+    pub(super) fn shown(&self, name: &schema::TableName) -> Option<(Context, String)> {
+        let answer = self.ask(&Question::Definition(Scope::of(name)))?;
+        let sql = answer.rows.first()?.get(1)?.clone();
+        Some((self.with(Lookup::showing).unwrap_or_default(), sql))
+    }
+
     /// The definition at the position. Its indexes are certain if the table map has no key.
     pub(super) fn exact(&self, logged: &Table) -> Option<schema::Table> {
         let is_right = |table: &schema::Table| {
@@ -395,6 +402,8 @@ impl DeclaredColumns for Definitions {
 
 #[cfg(test)]
 mod tests {
+    use super::super::Masks;
+    use super::super::exposure::Exposure;
     use super::*;
 
     fn asking(ask: impl Fn() -> Option<Answer> + Send + Sync + 'static) -> Definitions {
@@ -405,6 +414,19 @@ mod tests {
     fn finds(programs: &[[&str; 2]]) -> bool {
         let rows: Vec<_> = programs.iter().map(|row| row.map(str::to_owned).to_vec()).collect();
         asking(move || Some(Answer { rows: rows.clone(), through: None })).has_nested_savepoint("A")
+    }
+
+    #[test]
+    fn rows_stop_if_a_definition_that_is_not_understood_may_expose_a_masked_column() {
+        for (column, stops) in [("`g` int AS (`x`)", true), ("`g` int", false)] {
+            let sql = format!("CREATE TABLE `t` (\n  `x` hyperint,\n  {column}\n)");
+            let rows = vec![vec!["mariadb".to_owned(), sql]];
+            let definitions = asking(move || Some(Answer { rows: rows.clone(), through: None }));
+            let masks = Masks::new(Some("d.t.x"), None, None).unwrap();
+            let name = Context::default().table_name("d", "t");
+            let checked = Exposure::new(masks, definitions.into()).check_generated(&name, None);
+            assert_eq!(checked.is_err(), stops, "{checked:?}");
+        }
     }
 
     #[test]
