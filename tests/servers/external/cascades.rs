@@ -188,7 +188,22 @@ async fn interrupted() -> Result<()> {
     for table in ["a", "b", "c"] {
         equals(&server, &tail, table, &got).await?;
     }
-    Box::pin(lost_in_snapshot(&server, &mut tail, &command)).await
+    Box::pin(lost_in_snapshot(&server, &mut tail, &command)).await?;
+    Box::pin(lost_in_first_run(&server)).await
+}
+
+/// The same for a consumer that has never stored a token.
+async fn lost_in_first_run(server: &Server) -> Result<()> {
+    let source = format!("mysql://reader@127.0.0.1:{}/shop", server.port);
+    let line = format!("tail --source {source} --snapshot-tables shop.a --format debezium");
+    let (mut tail, pipe) = Job::piped(&line, None)?;
+    let mut lines = BufReader::new(pipe).lines();
+    lines.next().with_context(|| tail.said())??;
+    tail.stop(Signal::Kill).await?;
+    server.run("DELETE FROM shop.d WHERE id = 0").await?;
+    fs::remove_file(tail.state()?.join(FILE))?;
+    tail.start()?;
+    tail.fails_with("that the interrupted snapshot").await
 }
 
 /// The same in a snapshot of single tables, before its first checkpoint is stored.

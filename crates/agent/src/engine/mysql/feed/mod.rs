@@ -97,7 +97,7 @@ pub(crate) async fn begin(
         (Some(cursor), _) => Start::Resumed { after, cursor },
         (None, Some(_)) => {
             let cursor = Cursor::new(&tables, added.as_ref(), false);
-            let attempt = attempt(parts, (known, from), after, &cursor);
+            let attempt = attempt(parts, (known, from), after, &cursor).await;
             Start::Added { after, cursor, attempt }
         }
         (None, None) => return request.open(parts, after, None).await,
@@ -106,7 +106,7 @@ pub(crate) async fn begin(
 }
 
 /// Of a snapshot of added tables, which starts at the token `from`, or else at the consumer's position.
-fn attempt(
+async fn attempt(
     parts: &MysqlParts,
     (known, from): (Option<Consumer>, Option<String>),
     after: Option<Lsn>,
@@ -119,7 +119,22 @@ fn attempt(
         return Attempt::Resumed;
     }
     let token = from.or(stored.filter(|_| lsn == after)).and_then(|text| parts.token(&text).ok());
+    let token = match token {
+        None => token_at(parts, after).await,
+        token => token,
+    };
     token.map_or(Attempt::Plain, |token| Attempt::First(cursor.token(&token)))
+}
+
+/// `None` if this member's log lacks the record.
+async fn token_at(parts: &MysqlParts, lsn: Option<Lsn>) -> Option<Token> {
+    let (log, lsn) = (parts.log.reader().clone(), lsn?);
+    let reading = tokio::task::spawn_blocking(move || {
+        let (epoch, timestamp) =
+            (log.point_at(lsn).ok()??.epoch, log.record_at(lsn).ok()??.timestamp);
+        Some(Token { cluster: log.cluster(), epoch, timestamp })
+    });
+    reading.await.ok()?
 }
 
 async fn find(parts: &MysqlParts, name: ConsumerName) -> Result<Option<Consumer>, Refused> {
