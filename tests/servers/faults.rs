@@ -13,12 +13,12 @@ const ACTIONS: u32 = 11;
 
 /// The source must stay in the first case and be replaced in the second, so one cluster serves both.
 #[test]
-fn a_sample_holds_at_the_source() -> Result<()> {
+fn a_sample_holds_at_the_source_long() -> Result<()> {
     run(&["source/global-lock/held", "source/data-disk/full"])
 }
 
 #[test]
-fn a_sample_holds_at_the_replica_and_the_router() -> Result<()> {
+fn a_sample_holds_at_the_replica_and_the_router_long() -> Result<()> {
     run(&["router/router/gone", "replica/server/no-descriptors"])
 }
 
@@ -28,7 +28,7 @@ fn a_host_returns_from_a_snapshot_and_a_lost_etcd_is_rebuilt_long() -> Result<()
 }
 
 #[test]
-fn hosts_are_lost_in_turn_on_postgresql() -> Result<()> {
+fn hosts_are_lost_in_turn_on_postgresql_long() -> Result<()> {
     run_sequence("postgresql", "hosts", 2)
 }
 

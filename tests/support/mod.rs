@@ -109,8 +109,8 @@ fn record_failure(message: &str) {
 /// Makes each named `async fn(Flavor) -> Result<()>` a test on both flavors, and those in a trailing
 /// `; mariadb: ...` or `; mysql: ...` list a test on that flavor only.
 ///
-/// `#[long]`, `#[long_on_mysql]` or `#[same_on_both]` before a name takes the test, or its MySQL run, out of the
-/// default run. CONTRIBUTING.md says which to use. Within braces, rustfmt keeps a marker on its name's line.
+/// A marker such as `#[long]` before a name takes the test, or its MySQL run, out of the default run.
+/// CONTRIBUTING.md says which to use. Within braces, rustfmt keeps a marker on its name's line.
 macro_rules! on_both_flavors {
     (
         $($(#[$marker:ident])? $test:ident),+ $(,)?
@@ -130,25 +130,33 @@ pub(crate) use on_both_flavors;
 macro_rules! on_one_flavor {
     ($module:ident, $flavor:ident, $($(#[$marker:ident])? $test:ident)+) => {
         mod $module {
+            fn run_test<F>(test: impl FnOnce(crate::support::Flavor) -> F)
+            where
+                F: Future<Output = anyhow::Result<()>>,
+            {
+                crate::support::run(crate::support::Flavor::$flavor, test);
+            }
+
             $(crate::support::one_test!($flavor $test $($marker)?);)+
         }
     };
 }
 pub(crate) use on_one_flavor;
 
-/// A marker that applies to the flavor becomes the last segment of the test's name, where nextest can filter by it.
+/// Passes a function of the parent module to this module's `run_test`. A marker that applies to the flavor becomes the last
+/// segment of the test's name, where nextest can filter by it.
 macro_rules! one_test {
     ($flavor:ident $test:ident) => {
         #[test]
         fn $test() {
-            crate::support::run(crate::support::Flavor::$flavor, super::$test);
+            run_test(super::$test);
         }
     };
     ($flavor:ident $test:ident::$segment:ident) => {
         mod $test {
             #[test]
             fn $segment() {
-                crate::support::run(crate::support::Flavor::$flavor, super::super::$test);
+                super::run_test(super::super::$test);
             }
         }
     };
@@ -160,6 +168,12 @@ macro_rules! one_test {
     };
     (Mysql $test:ident same_on_both) => {
         crate::support::one_test!(Mysql $test::same_on_both);
+    };
+    (Mysql $test:ident long_same_on_both) => {
+        crate::support::one_test!(Mysql $test::same_on_both);
+    };
+    (Mariadb $test:ident long_same_on_both) => {
+        crate::support::one_test!(Mariadb $test::long);
     };
     (Mariadb $test:ident $only_for_mysql:ident) => {
         crate::support::one_test!(Mariadb $test);

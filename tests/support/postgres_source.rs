@@ -16,12 +16,13 @@ use super::{Context, Playground, Result, ensure, footprint, http, wait};
 
 /// Makes each named `async fn() -> Result<()>` a test.
 macro_rules! on_postgres {
-    ($($test:ident),+ $(,)?) => {
+    ($($(#[$marker:ident])? $test:ident),+ $(,)?) => {
         mod postgresql {
-            $(#[test] fn $test() {
-                let test = Box::pin(super::$test());
-                crate::support::in_turn("on PostgreSQL", crate::support::TEST_MAX, test);
-            })+
+            fn run_test<F: Future<Output = anyhow::Result<()>>>(test: impl FnOnce() -> F) {
+                crate::support::in_turn("on PostgreSQL", crate::support::TEST_MAX, Box::pin(test()));
+            }
+
+            $(crate::support::one_test!(Postgresql $test $($marker)?);)+
         }
     };
 }

@@ -41,7 +41,7 @@ on_engine!(
     one_stack_a_language_same_on_both,
     ["flask", "mysql2"]
 );
-on_engine!(postgresql, None, one_stack_a_language, ["fastapi", "knex"]);
+on_engine!(postgresql, None, one_stack_a_language_long, ["fastapi", "knex"]);
 
 #[tokio::test]
 async fn the_packages_agree_on_statements_and_cookies() -> Result<()> {

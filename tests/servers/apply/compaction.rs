@@ -11,7 +11,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, operator, sql, wait,
 };
 
-on_both_flavors! { #[long_on_mysql] a_compacted_backlog_gives_the_same_rows }
+on_both_flavors! { #[long] a_compacted_backlog_gives_the_same_rows }
 
 pub const USE: &str = "USE `My-shop`";
 pub const VALUES: &str = "v INT, pad BLOB, doc JSON, bits BIT(3), \

@@ -8,7 +8,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_flavors! { #[long_on_mysql] a_backlog_in_which_everything_depends_on_order }
+on_both_flavors! { #[long] a_backlog_in_which_everything_depends_on_order }
 
 const ROUNDS: u64 = 120;
 const KILLS: usize = 3;

@@ -16,7 +16,7 @@ use crate::support::{
 };
 
 on_both_flavors! {
-    #[long_on_mysql] every_snapshot_is_a_state_of_the_source,
+    #[long] every_snapshot_is_a_state_of_the_source,
     #[long_on_mysql] failed_runs_are_repeated,
 }
 on_one_flavor! { read_views, Mariadb, no_run_commits_while_a_read_view_may_be_opening }

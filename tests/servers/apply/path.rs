@@ -8,7 +8,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, random, sql,
 };
 
-on_both_flavors!(mixed_workload, rows_while_tables_change);
+on_both_flavors! { #[long_on_mysql] mixed_workload, #[long_on_mysql] rows_while_tables_change }
 
 /// Tables of the common kinds, foreign keys, triggers, views, partitions, generated columns.
 const SCHEMA: &[&str] = &[

@@ -13,9 +13,9 @@ use crate::support::{
 };
 
 on_both_flavors! {
-    a_replica_writes_its_own_binlog,
+    #[long_on_mysql] a_replica_writes_its_own_binlog,
     #[long_on_mysql] all_kinds_pass_its_own_binlog,
-    it_becomes_the_source_while_it_applies,
+    #[long_on_mysql] it_becomes_the_source_while_it_applies,
 }
 
 /// Its first start is done when nothing has been written yet, so that it names everything.

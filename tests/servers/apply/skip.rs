@@ -8,7 +8,7 @@ use crate::support::{
     verify, wait,
 };
 
-on_both_flavors!(an_operator_retries_and_skips);
+on_both_flavors! { #[long] an_operator_retries_and_skips }
 
 const REPLICAS: [&str; 2] = ["s2", "s3"];
 

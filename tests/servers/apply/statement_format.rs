@@ -16,7 +16,7 @@ use crate::support::{
     sql, wait,
 };
 
-on_both_flavors! { #[long_on_mysql] statements_apply_as_they_do_natively }
+on_both_flavors! { #[long] statements_apply_as_they_do_natively }
 
 const STATEMENT: &str = "SET SESSION binlog_format = 'STATEMENT'";
 

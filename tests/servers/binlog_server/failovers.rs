@@ -22,7 +22,6 @@ macro_rules! through_failovers {
 
 through_failovers! {
     four_on_mariadb: Mariadb "10.11" 4;
-    four_on_mysql: Mysql "9" 4;
     twenty_on_10_11_mariadb_long: Mariadb "10.11" 20;
     twenty_on_11_8_mariadb_long: Mariadb "11.8" 20;
     twenty_on_8_0_mysql_long: Mysql "8.0" 20;

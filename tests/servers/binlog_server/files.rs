@@ -8,7 +8,12 @@ use crate::support::{
     Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, programs, sql, wait,
 };
 
-on_both_flavors!(a_raw_copy_replays_from_any_position, events_are_listed_as_at_the_source; mariadb: an_old_file_is_rotated_and_deleted_whole);
+on_both_flavors! {
+    #[long_on_mysql] a_raw_copy_replays_from_any_position,
+    events_are_listed_as_at_the_source;
+    mariadb:
+        an_old_file_is_rotated_and_deleted_whole
+}
 
 async fn a_raw_copy_replays_from_any_position(flavor: Flavor) -> Result<()> {
     let play = Playground::start_pair(flavor, &[]).await?;

@@ -6,7 +6,7 @@ use crate::support::native_replica::NativeReplica;
 use crate::support::operator::{self, SOON};
 use crate::support::{Flavor, Playground, Result, Signal, compare, on_both_flavors, sql, wait};
 
-on_both_flavors!(a_replica_outlasts_an_outage);
+on_both_flavors! { #[long_on_mysql] a_replica_outlasts_an_outage }
 
 async fn a_replica_outlasts_an_outage(flavor: Flavor) -> Result<()> {
     let options = ["--routers", "1", "--promote", "manual"];

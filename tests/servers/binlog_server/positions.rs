@@ -23,11 +23,12 @@ on_both_flavors! {
     #[long_on_mysql] a_reader_continues_at_every_transaction_on_any_member,
     #[long_on_mysql] nothing_uncommitted_is_served,
     retention_waits_for_a_kept_reader_and_refuses_others,
-    a_connected_reader_keeps_its_file,
-    the_archive_serves_what_retention_has_deleted,
+    #[long_on_mysql] a_connected_reader_keeps_its_file,
+    #[long_on_mysql] the_archive_serves_what_retention_has_deleted,
     #[long_on_mysql] a_position_that_a_forced_promotion_gave_up_is_refused,
     a_replica_of_the_source_moves_to_the_binlog_port;
-    mariadb: mariadb_binlog_notices_a_missing_file
+    mariadb:
+        mariadb_binlog_notices_a_missing_file
 }
 
 const SHORT_LOGS: [&str; 4] =

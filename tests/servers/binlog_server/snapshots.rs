@@ -13,10 +13,10 @@ use crate::support::{
     Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, programs, sql,
 };
 
-on_both_flavors!(
-    a_dump_under_writes_starts_a_native_replica,
-    a_lagging_replica_gives_its_own_position
-);
+on_both_flavors! {
+    #[long_on_mysql] a_dump_under_writes_starts_a_native_replica,
+    #[long_on_mysql] a_lagging_replica_gives_its_own_position,
+}
 
 async fn a_dump_under_writes_starts_a_native_replica(flavor: Flavor) -> Result<()> {
     let play = Playground::start_pair(flavor, &["--routers", "1"]).await?;

@@ -6,7 +6,7 @@ use super::feed::{Feed, over_http, witness};
 use crate::support::playground::Server;
 use crate::support::{Flavor, Playground, Result, ensure, http, on_both_flavors, sql};
 
-on_both_flavors!(filters_select_and_mistakes_are_reported);
+on_both_flavors! { #[long_on_mysql] filters_select_and_mistakes_are_reported }
 
 const TABLES: &[&str] = &[
     "CREATE DATABASE shop",

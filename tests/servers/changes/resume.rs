@@ -13,7 +13,7 @@ use crate::support::{
     wait,
 };
 
-on_both_flavors!(snapshots_resume_and_tables_are_added);
+on_both_flavors! { #[long] snapshots_resume_and_tables_are_added }
 
 const TABLES: &[&str] = &[
     "CREATE DATABASE d",

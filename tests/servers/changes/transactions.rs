@@ -12,7 +12,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, ensure, http, on_both_flavors, operator, sql,
 };
 
-on_both_flavors!(rollbacks_are_left_out_and_statements_reported);
+on_both_flavors! { #[long_on_mysql] rollbacks_are_left_out_and_statements_reported }
 
 /// After this, MariaDB logs what the transaction rolls back. MySQL accepts it only before the first
 /// change to a transactional table.

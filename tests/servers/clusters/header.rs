@@ -21,7 +21,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_one_flavor, sql,
 };
 
-on_one_flavor!(mariadb, Mariadb, each_reader_takes_its_own_entry one_playground_runs_the_example_on_two_engines);
+on_one_flavor! { mariadb, Mariadb, each_reader_takes_its_own_entry #[long] one_playground_runs_the_example_on_two_engines }
 
 const COUNT: &str = "SELECT COUNT(*) FROM d.t";
 

@@ -16,7 +16,7 @@ use crate::support::{
     programs, run_within, sql, wait,
 };
 
-on_one_flavor!(mariadb, Mariadb, the_order_survives_failovers without_the_commit_wait_the_order_breaks);
+on_one_flavor! { mariadb, Mariadb, #[long] the_order_survives_failovers #[long] without_the_commit_wait_the_order_breaks }
 
 const CUTS: usize = 6;
 

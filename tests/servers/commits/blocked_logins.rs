@@ -9,8 +9,8 @@ use crate::support::operator::{self, SOON};
 use crate::support::playground::Signal;
 use crate::support::{Context, Flavor, Playground, Result, ensure, on_one_flavor, sql, wait};
 
-on_one_flavor!(mysql, Mysql, an_account_statement_during_an_agent_restart_ends_in_a_failover);
-on_one_flavor!(mariadb, Mariadb, a_restarted_agent_acknowledges_a_waiting_account_statement);
+on_one_flavor! { mysql, Mysql, #[long] an_account_statement_during_an_agent_restart_ends_in_a_failover }
+on_one_flavor! { mariadb, Mariadb, #[long] a_restarted_agent_acknowledges_a_waiting_account_statement }
 
 async fn an_account_statement_during_an_agent_restart_ends_in_a_failover(
     flavor: Flavor,

@@ -6,7 +6,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(it_waits_in_short_statements_and_trips_without_the_agent);
+on_both_flavors! { #[long_on_mysql] it_waits_in_short_statements_and_trips_without_the_agent }
 
 const TRIPPED: &str = "SELECT COALESCE(MAX(writes), 0) FROM plimsoll.canary WHERE id = 2";
 

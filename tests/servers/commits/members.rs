@@ -16,7 +16,7 @@ use crate::support::{
 };
 
 on_both_flavors! {
-    #[same_on_both] a_cluster_grows_and_shrinks_under_load,
+    #[long_same_on_both] a_cluster_grows_and_shrinks_under_load,
     #[same_on_both] a_person_goes_on_with_fewer,
     #[same_on_both] those_left_out_take_over_by_force,
     #[same_on_both] a_person_gives_up_what_is_lost,

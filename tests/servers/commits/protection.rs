@@ -15,8 +15,8 @@ use crate::support::{
 
 on_both_flavors! {
     a_first_start_that_fails_never_holds_a_commit,
-    a_source_that_was_freed_stays_the_source,
-    an_agent_that_cannot_start_an_epoch_is_failed_over_unless_paused,
+    #[long_on_mysql] a_source_that_was_freed_stays_the_source,
+    #[long_on_mysql] an_agent_that_cannot_start_an_epoch_is_failed_over_unless_paused,
     #[long_on_mysql] observe_mode_undoes_only_its_own_read_only,
     #[long_on_mysql] observe_protect_fail_over_and_release,
 }

@@ -9,7 +9,7 @@ use crate::support::operator::{SOON, alarm, protected, start, stop};
 use crate::support::playground::PLIMSOLL;
 use crate::support::{Flavor, Playground, Result, Signal, ensure, on_both_flavors};
 
-on_both_flavors!(no_stop_order_loses_a_commit);
+on_both_flavors! { #[long_on_mysql] no_stop_order_loses_a_commit }
 
 async fn stop_under_load(play: &Playground, ledger: &Ledger, names: &[&str]) -> Result<()> {
     let _load = ledger.full_speed();

@@ -11,10 +11,10 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(
-    a_prepared_transaction_survives_every_crash,
-    parked_transactions_are_prepared_before_opening
-);
+on_both_flavors! {
+    #[long_on_mysql] a_prepared_transaction_survives_every_crash,
+    parked_transactions_are_prepared_before_opening,
+}
 
 const SOON: Duration = Duration::from_secs(40);
 

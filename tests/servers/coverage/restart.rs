@@ -9,7 +9,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(an_orderly_restart);
+on_both_flavors! { #[long_on_mysql] an_orderly_restart }
 
 const SOON: Duration = Duration::from_secs(40);
 

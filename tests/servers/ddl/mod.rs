@@ -14,7 +14,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, bail, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors! { #[long_on_mysql] statements_run_in_their_original_context }
+on_both_flavors! { #[long] statements_run_in_their_original_context }
 
 const SOON: Duration = Duration::from_secs(90);
 

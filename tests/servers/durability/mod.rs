@@ -162,7 +162,7 @@ async fn with_a_failed_host(flavor: Flavor, statements: &[&str]) -> Result<Playg
 
 /// Each attempt may lock tables at the source, and such writes do not end as a migration does.
 #[test]
-fn automatic_seeding_stops_for_a_busy_myisam_table() {
+fn automatic_seeding_stops_for_a_busy_myisam_table_long() {
     crate::support::run(Flavor::Mariadb, async |flavor| {
         let too_large_to_lock = [
             "CREATE DATABASE d",
@@ -192,7 +192,7 @@ fn automatic_seeding_stops_for_a_busy_myisam_table() {
 }
 
 #[test]
-fn automatic_seeding_outlasts_a_burst_of_ddl() {
+fn automatic_seeding_outlasts_a_burst_of_ddl_long() {
     crate::support::run(Flavor::Mariadb, async |flavor| {
         let view = ["CREATE DATABASE d", "CREATE VIEW d.v AS SELECT 1"];
         let play = with_a_failed_host(flavor, &view).await?;

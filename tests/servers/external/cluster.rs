@@ -27,7 +27,7 @@ answer = to.getresponse()
 print(answer.read().decode(), file=sys.stdout if answer.status == 200 else sys.stderr)
 sys.exit(answer.status != 200)";
 
-on_both_flavors!(a_cluster_only_reads_its_source, a_postgres_replica_joins);
+on_both_flavors! { #[long_on_mysql] a_cluster_only_reads_its_source, a_postgres_replica_joins }
 
 async fn a_cluster_only_reads_its_source(flavor: Flavor) -> Result<()> {
     let names = ["managed", "app", "db2"];

@@ -34,7 +34,7 @@ const ROWS: &str = "SELECT GROUP_CONCAT(CONCAT_WS('|', id, HEX(name), tag, j, JS
     COLLATION(name), (SELECT MAX(COLLATION(word)) FROM shop.late)) ORDER BY id) FROM shop.t";
 const CUTOVER: &str = "plimsoll cutover --yes --quiet 2";
 
-super::on_each_kind!(a_replica_takes_over);
+super::on_each_kind! { #[long_on_mysql] a_replica_takes_over }
 
 async fn a_replica_takes_over(kind: Kind) -> Result<()> {
     let names = ["managed", "app", "db2"];

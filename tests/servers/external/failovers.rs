@@ -11,15 +11,15 @@ use crate::support::postgres::Standalone;
 use crate::support::random::Choices;
 use crate::support::{Context, Result, Signal, ensure, wait};
 
-super::on_each_kind!(
-    three_failovers,
+super::on_each_kind! {
+    #[long_on_mysql] three_failovers,
     ddl_at_the_first_start_stops_nothing,
     twenty_failovers_long,
-    a_rolling_schema_change_is_followed,
-    the_address_may_move_between_any_two_connections,
+    #[long_on_mysql] a_rolling_schema_change_is_followed,
+    #[long_on_mysql] the_address_may_move_between_any_two_connections,
     unlogged_transactions_are_not_skipped,
-    lost_transactions_need_a_resync
-);
+    #[long_on_mysql] lost_transactions_need_a_resync,
+}
 
 const SHOP: &str = "CREATE DATABASE shop; CREATE TABLE shop.t (id INT PRIMARY KEY, old VARCHAR(40) CHARSET latin1, n INT)";
 

@@ -36,17 +36,19 @@ mod workload;
 
 /// Makes each `async fn(Kind) -> Result<()>` a test on MariaDB, MySQL and MySQL 5.7.
 macro_rules! on_each_kind {
-    ($($test:ident),+) => {
-        super::on_each_kind!(@ mariadb Mariadb $($test)+);
-        super::on_each_kind!(@ mysql Mysql $($test)+);
-        super::on_each_kind!(@ mysql_5_7 Mysql57 $($test)+);
+    ($($(#[$marker:ident])? $test:ident),+ $(,)?) => {
+        super::on_each_kind!(@ mariadb Mariadb Mariadb $($(#[$marker])? $test)+);
+        super::on_each_kind!(@ mysql Mysql Mysql $($(#[$marker])? $test)+);
+        super::on_each_kind!(@ mysql_5_7 Mysql57 Mysql $($(#[$marker])? $test)+);
     };
-    (@ $module:ident $kind:ident $($test:ident)+) => {
+    (@ $module:ident $kind:ident $flavor:ident $($(#[$marker:ident])? $test:ident)+) => {
         mod $module {
-            $(#[test] fn $test() {
-                let test = Box::pin(super::$test(super::Kind::$kind));
+            fn run_test<F: Future<Output = anyhow::Result<()>>>(test: impl FnOnce(super::Kind) -> F) {
+                let test = Box::pin(test(super::Kind::$kind));
                 crate::support::in_turn(stringify!($module), crate::support::TEST_MAX, test);
-            })+
+            }
+
+            $(crate::support::one_test!($flavor $test $($marker)?);)+
         }
     };
 }

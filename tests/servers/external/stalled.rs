@@ -8,7 +8,7 @@ use super::server::{Kind, Server};
 use crate::support::operator::SOON;
 use crate::support::{Result, Signal, ensure, wait};
 
-super::on_each_kind!(ddl_does_not_wait_for_a_stalled_snapshot);
+super::on_each_kind! { #[long_on_mysql] ddl_does_not_wait_for_a_stalled_snapshot }
 
 const ROWS: usize = 512;
 const GUARDS: &str = "SELECT ID FROM information_schema.PROCESSLIST WHERE STATE = 'User lock'";

@@ -394,7 +394,7 @@ async fn mysql_urls() -> Result<()> {
 }
 
 #[test]
-fn postgres_urls_work_as_in_psql() {
+fn postgres_urls_work_as_in_psql_long() {
     in_turn("mariadb", TEST_MAX, Box::pin(postgres_urls()));
 }
 

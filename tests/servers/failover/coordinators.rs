@@ -12,12 +12,12 @@ use crate::support::{Context, Flavor, Playground, Result, Signal, ensure, http, 
 const CLIENTS: u32 = 4;
 
 #[test]
-fn another_one_finishes_a_promotion() {
+fn another_one_finishes_a_promotion_long() {
     run(Flavor::Mariadb, finishes);
 }
 
 #[test]
-fn one_that_was_stopped_does_not_act() {
+fn one_that_was_stopped_does_not_act_long() {
     run(Flavor::Mysql, stopped);
 }
 

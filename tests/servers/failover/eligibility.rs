@@ -14,9 +14,9 @@ use crate::support::{
 };
 
 on_both_flavors! {
-    unseeded_replicas_are_not_promoted,
-    #[long_on_mysql] diverged_replicas_are_excluded_until_verified,
-    locks_refuse_a_switchover,
+    #[long_on_mysql] unseeded_replicas_are_not_promoted,
+    #[long] diverged_replicas_are_excluded_until_verified,
+    #[long_on_mysql] locks_refuse_a_switchover,
 }
 
 const UNLOGGED: &str = "SET sql_log_bin = 0";

@@ -13,11 +13,11 @@ use crate::support::{
     sql, wait,
 };
 
-on_both_flavors!(
-    what_a_shutdown_let_through_is_held_until_dropped,
-    a_ddl_that_a_shutdown_let_through_is_named,
-    it_takes_over_from_its_successor,
-);
+on_both_flavors! {
+    #[long_on_mysql] what_a_shutdown_let_through_is_held_until_dropped,
+    #[long_on_mysql] a_ddl_that_a_shutdown_let_through_is_named,
+    #[long_on_mysql] it_takes_over_from_its_successor,
+}
 
 const TABLE: [&str; 2] =
     ["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY) ENGINE=InnoDB"];

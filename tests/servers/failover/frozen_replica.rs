@@ -6,7 +6,7 @@ use crate::support::operator::SOON;
 use crate::support::postgres::{Role, expect, rows};
 use crate::support::{Flavor, Playground, Result, Signal, ensure, http, on_both_flavors, wait};
 
-on_both_flavors!(a_frozen_replica_is_not_offered);
+on_both_flavors! { #[long_on_mysql] a_frozen_replica_is_not_offered }
 
 /// The applier has not given up yet.
 const SILENT: &str = r#""following","stale":"its server does not answer""#;

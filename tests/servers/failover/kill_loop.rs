@@ -13,7 +13,7 @@ use crate::support::{
 
 on_both_flavors! {
     #[same_on_both] any_process_at_any_instant,
-    #[same_on_both] the_same_with_several_apply_sessions,
+    #[long_same_on_both] the_same_with_several_apply_sessions,
 }
 
 const CLIENTS: u32 = 8;

@@ -12,14 +12,14 @@ use crate::support::{
 };
 
 on_both_flavors! {
-    the_sources_agent,
-    the_sources_agent_while_replicas_are_ahead,
+    #[long_on_mysql] the_sources_agent,
+    #[long] the_sources_agent_while_replicas_are_ahead,
     #[same_on_both] a_replicas_agent,
     #[same_on_both] the_coordinator,
     #[same_on_both] a_lost_timestamp_server_is_replaced,
-    a_replicas_server,
-    the_sources_server,
-    several_at_once,
+    #[long_on_mysql] a_replicas_server,
+    #[long_on_mysql] the_sources_server,
+    #[long] several_at_once,
     #[same_on_both] a_wiped_log_does_not_count_until_it_is_replaced,
 }
 

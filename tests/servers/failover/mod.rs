@@ -27,11 +27,11 @@ use crate::support::{
 };
 
 on_both_flavors! {
-    there_and_back,
-    the_sources_server_is_killed,
+    #[long] there_and_back,
+    #[long_on_mysql] the_sources_server_is_killed,
     server_and_agent_are_killed_together,
     #[same_on_both] the_coordinator_is_killed_in_the_middle,
-    a_prepared_transaction_keeps_its_source,
+    #[long_on_mysql] a_prepared_transaction_keeps_its_source,
 }
 
 const CLIENTS: u32 = 8;

@@ -5,7 +5,7 @@ use mysql_async::prelude::Queryable;
 use crate::support::operator::{SOON, subcommand};
 use crate::support::{Flavor, Playground, Result, compare, ensure, on_both_flavors, sql, wait};
 
-on_both_flavors!(no_session_commits_at_a_former_source);
+on_both_flavors! { #[long_on_mysql] no_session_commits_at_a_former_source }
 
 /// What a session has done before the switchover, and what it tries afterwards. `?` is its row.
 const SESSIONS: [(&str, &str); 4] = [

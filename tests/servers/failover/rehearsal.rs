@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Flavor, Playground, Result, Signal, ensure, on_both_flavors, operator, sql};
 
-on_both_flavors! { #[long_on_mysql] a_refused_login_and_different_settings_are_named }
+on_both_flavors! { #[long] a_refused_login_and_different_settings_are_named }
 on_postgres!(a_refused_login_and_different_settings_are_named_on_postgres);
 
 const REFUSED: &str = "a new session of its agent fails";

@@ -11,7 +11,11 @@ use crate::support::{
     Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, programs, sql, wait,
 };
 
-on_both_flavors!(the_set_outlives_the_log_and_gives_a_backup_its_position; mysql: a_lost_set_is_recovered_from_the_servers);
+on_both_flavors! {
+    #[long] the_set_outlives_the_log_and_gives_a_backup_its_position;
+    mysql:
+        a_lost_set_is_recovered_from_the_servers
+}
 
 const SMALL_LOG: [&str; 4] =
     ["--agent-option", "segment = \"64KiB\"", "--agent-option", "keep_bytes = \"128KiB\""];

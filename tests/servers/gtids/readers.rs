@@ -12,12 +12,14 @@ use crate::support::{
 };
 
 on_both_flavors! {
-    without_a_replica_binlog_nothing_is_missed_silently,
+    #[long] without_a_replica_binlog_nothing_is_missed_silently,
     #[long_on_mysql] with_a_replica_binlog_it_can_read_any_server,
-    discarded_gtids_are_reported_and_not_used_again;
-    mariadb: strict_mode_keeps_every_domain_and_marks_gaps,
+    #[long_on_mysql] discarded_gtids_are_reported_and_not_used_again;
+    mariadb:
+        strict_mode_keeps_every_domain_and_marks_gaps,
         create_select_reaches_a_reader_of_a_replica_once;
-    mysql: a_reader_that_was_never_seen_is_named_when_it_returns
+    mysql:
+        a_reader_that_was_never_seen_is_named_when_it_returns
 }
 
 async fn without_a_replica_binlog_nothing_is_missed_silently(flavor: Flavor) -> Result<()> {

@@ -10,19 +10,20 @@ use crate::support::{
     sql, wait,
 };
 
-on_both_flavors!(
+on_both_flavors! {
     a_sound_cluster_is_good,
     each_wrong_setting_is_named_and_mended,
-    a_mended_setting_survives_a_restart,
+    #[long_on_mysql] a_mended_setting_survives_a_restart,
     what_tables_and_accounts_bring_is_told,
     the_least_privileges_are_enough_for_a_source,
-    rights_through_roles_are_followed,
+    #[long_on_mysql] rights_through_roles_are_followed,
     a_source_that_ships_is_not_made_a_replica,
-    a_changed_setting_is_unprotected_until_mended,
-    a_foreign_acker_is_unprotected_until_it_is_gone,
-    a_binlog_that_was_reset_is_told_of;
-    mariadb: a_commit_that_a_kill_let_go_is_told_of
-);
+    #[long_on_mysql] a_changed_setting_is_unprotected_until_mended,
+    #[long_on_mysql] a_foreign_acker_is_unprotected_until_it_is_gone,
+    #[long_on_mysql] a_binlog_that_was_reset_is_told_of;
+    mariadb:
+        a_commit_that_a_kill_let_go_is_told_of
+}
 
 /// An alarm is to be there by then.
 const AT_ONCE: Duration = Duration::from_secs(3);

@@ -9,18 +9,18 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::support::ledger::Ledger;
+use crate::support::operator::SOON;
 use crate::support::ports::free_address;
 use crate::support::random::Choices;
 use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, process, wait,
 };
 
-on_both_flavors! { #[same_on_both] strangers_on_every_port }
+on_both_flavors! { #[long_same_on_both] strangers_on_every_port }
 
 const CLIENTS: u32 = 4;
 /// More than a port has places for strangers, and far fewer than a process may have open files.
 const HALF_OPEN: usize = 80;
-const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 /// What a process may take on while it is pestered.
 const GROWTH_MAX: u64 = 64 << 20;
 
@@ -36,7 +36,7 @@ async fn strangers_on_every_port(flavor: Flavor) -> Result<()> {
     let play = Playground::start(flavor).await?;
     let ports = ports(&play)?;
     let ledger = Ledger::start(&play.source()?, CLIENTS).await?;
-    ledger.grows(200, PROGRESS_TIMEOUT).await?;
+    ledger.grows(200, SOON).await?;
     let processes = ["s1-agent", "s2-agent", "s3-agent", "coordinator-1"];
     let before = sizes(&play, &processes)?;
 
@@ -49,23 +49,20 @@ async fn strangers_on_every_port(flavor: Flavor) -> Result<()> {
         strangers.push(pester(address.clone(), seed, Arc::clone(&stop), Arc::clone(&knocked)));
     }
     let wrong = wrong_secret(&play).await;
-    ledger.grows(500, PROGRESS_TIMEOUT).await.context("while strangers knock")?;
+    ledger.grows(500, SOON).await.context("while strangers knock")?;
 
     let held = half_open(&ports)?;
-    ledger
-        .grows(200, PROGRESS_TIMEOUT)
-        .await
-        .context("with half-open connections on every port")?;
+    ledger.grows(200, SOON).await.context("with half-open connections on every port")?;
     // A member that comes back finds its place among them.
     play.signal("s2-agent", Signal::Kill).await?;
     play.restart("s2-agent").await?;
     play.signal("s3-agent", Signal::Stop).await?;
-    let back = ledger.grows(50, PROGRESS_TIMEOUT).await;
+    let back = ledger.grows(50, SOON).await;
     play.signal("s3-agent", Signal::Continue).await?;
     back.context("a member that comes back among half-open connections")?;
     drop(held);
 
-    let knocked = wait::until("enough strangers knock", PROGRESS_TIMEOUT, async || {
+    let knocked = wait::until("enough strangers knock", SOON, async || {
         let knocked = knocked.load(Ordering::Relaxed);
         ensure!(knocked > 200, "only {knocked} strangers knocked");
         Ok(knocked)
@@ -182,7 +179,7 @@ async fn wrong_secret(play: &Playground) -> Result<()> {
     let log = home.path().join("agent.log");
     command.kill_on_drop(true).stderr(std::fs::File::create(&log)?);
     let mut child = command.spawn()?;
-    wait::until("the agent is refused", PROGRESS_TIMEOUT, async || {
+    wait::until("the agent is refused", SOON, async || {
         let said = std::fs::read_to_string(&log)?;
         ensure!(said.contains("secret"), "it does not say why nobody talks to it: {said}");
         Ok(())

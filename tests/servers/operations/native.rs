@@ -12,7 +12,7 @@ use crate::support::{
 };
 
 on_both_flavors! {
-    #[long_on_mysql] there_and_back,
+    #[long] there_and_back,
     #[long_on_mysql] attach_leaves_no_commit_without_an_ack,
 }
 

@@ -8,12 +8,13 @@ use crate::support::{
 };
 
 on_both_flavors! {
-    a_wrong_password,
+    #[long_on_mysql] a_wrong_password,
     #[same_on_both] an_unreachable_server,
     a_missing_privilege,
     #[same_on_both] a_config_with_an_unknown_key,
     #[same_on_both] a_new_cluster_at_a_protected_server;
-    mysql: semi_sync_not_available
+    mysql:
+        semi_sync_not_available
 }
 
 const SOON: Duration = Duration::from_secs(30);

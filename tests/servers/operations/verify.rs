@@ -18,8 +18,8 @@ use crate::support::{
 
 on_both_flavors! {
     #[long] equal_under_writes,
-    differences_are_named,
-    #[same_on_both] nobody_stays_held,
+    #[long_on_mysql] differences_are_named,
+    #[long_same_on_both] nobody_stays_held,
     #[same_on_both] a_wait_for_a_replica_is_explained,
 }
 

@@ -3,7 +3,7 @@
 use super::script;
 use crate::support::{Flavor, Playground, Result, on_both_flavors};
 
-on_both_flavors!(cascades_are_carried_out);
+on_both_flavors! { #[long] cascades_are_carried_out }
 
 async fn cascades_are_carried_out(flavor: Flavor) -> Result<()> {
     let arguments = ["--postgres-agent-option", "exclude = ['*.excluded']"];

@@ -12,7 +12,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, ensure, http, on_both_flavors, sql, verify, wait,
 };
 
-on_both_flavors! { #[long_on_mysql] copies_end_with_the_sources_rows }
+on_both_flavors! { #[long] copies_end_with_the_sources_rows }
 
 async fn copies_end_with_the_sources_rows(flavor: Flavor) -> Result<()> {
     let play = Playground::start_with_postgres(flavor, &["--replicas", "1"]).await?;

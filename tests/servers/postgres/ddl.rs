@@ -4,7 +4,7 @@ use super::{pause, script};
 use crate::support::postgres::{Role, expect, rows};
 use crate::support::{Flavor, Playground, Result, ensure, http, on_both_flavors, sql};
 
-on_both_flavors!(schema_changes_are_followed);
+on_both_flavors! { #[long_on_mysql] schema_changes_are_followed }
 
 async fn schema_changes_are_followed(flavor: Flavor) -> Result<()> {
     let arguments = ["--postgres-agent-option", "include = ['*.t', '*.u']"];

@@ -8,7 +8,13 @@ use crate::support::{
     Flavor, Playground, Result, Signal, ensure, on_both_flavors, operator, sql, wait,
 };
 
-on_both_flavors!(a_detached_database_is_standalone; mariadb: force_detaches_a_replica_that_is_behind; mysql: force_detaches_without_the_source);
+on_both_flavors! {
+    #[long_on_mysql] a_detached_database_is_standalone;
+    mariadb:
+        force_detaches_a_replica_that_is_behind;
+    mysql:
+        force_detaches_without_the_source
+}
 
 const DATA: &[&str] = &[
     "SET sql_mode='', time_zone='+02:00'",

@@ -15,7 +15,7 @@ const DATA: &str = "CREATE DATABASE shop; CREATE TABLE shop.items (id INT PRIMAR
 const LISTEN: &str = "listen_addresses='*'";
 
 #[test]
-fn with_scram_and_with_tls_on_18() {
+fn with_scram_and_with_tls_on_18_long() {
     run(Flavor::Mariadb, async |flavor| {
         let site = Site::new(&["db1", "pg1", "pg2"]).await?;
         let mut hosts =

@@ -10,7 +10,7 @@ use crate::support::operator::subcommand;
 use crate::support::postgres::Role;
 use crate::support::{Context, Flavor, Playground, Result, ensure, on_both_flavors, sql};
 
-on_both_flavors! { #[long_on_mysql] a_copy_outlasts_ddl_and_writes }
+on_both_flavors! { #[long] a_copy_outlasts_ddl_and_writes }
 
 /// The source sorts `items` otherwise than PostgreSQL. `counters` is too large to be read under a lock.
 const SCHEMA: [&str; 14] = [

@@ -21,7 +21,7 @@ use crate::support::{
     Flavor, Playground, Result, Signal, bail, ensure, http, on_both_flavors, operator, sql, wait,
 };
 
-on_both_flavors! { #[long_on_mysql] the_replica_stops_visibly_and_goes_on }
+on_both_flavors! { #[long] the_replica_stops_visibly_and_goes_on }
 
 /// Well-formed, with the cluster's checksum 01020304.
 const FOREIGN_TOKEN: &str = "aAQIDBAAAAAEAAAAAAAAAAefmJmg";

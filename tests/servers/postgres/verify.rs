@@ -11,8 +11,9 @@ use crate::support::verify::{command, equal, verify};
 use crate::support::{Flavor, Playground, Result, ensure, on_both_flavors, sql, wait};
 
 on_both_flavors! {
-    #[long_on_mysql] differences_are_named;
-    mariadb: rows_beyond_the_memory_limit_are_named
+    #[long] differences_are_named;
+    mariadb:
+        rows_beyond_the_memory_limit_are_named
 }
 
 /// A column's name and type, a value, and the nearest other value in PostgreSQL.

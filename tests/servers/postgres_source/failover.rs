@@ -11,7 +11,11 @@ use crate::support::postgres::{connect, expect};
 use crate::support::postgres_source::{Cluster, config, on_postgres};
 use crate::support::{Context, Result, Signal, ensure};
 
-on_postgres!(nothing_is_lost, nothing_is_lost_on_18, status_shows_what_a_promotion_has_left);
+on_postgres! {
+    #[long] nothing_is_lost,
+    #[long] nothing_is_lost_on_18,
+    status_shows_what_a_promotion_has_left,
+}
 
 const COUNT: &str = "SELECT count(*) FROM orders";
 

@@ -12,14 +12,14 @@ use crate::support::postgres::expect;
 use crate::support::postgres_source::{Cluster, START_AFTER_CRASH, on_postgres};
 use crate::support::{Result, Signal, ensure, http, process, wait};
 
-on_postgres!(
+on_postgres! {
     a_former_primary_whose_shutdown_hangs_returns,
     a_new_cluster_refuses_the_server_of_another,
-    a_replaced_or_cut_off_primary_is_closed,
-    a_standby_that_was_promoted_by_hand_returns,
+    #[long] a_replaced_or_cut_off_primary_is_closed,
+    #[long] a_standby_that_was_promoted_by_hand_returns,
     a_timeline_with_the_clusters_number_and_fork_is_noticed,
-    leave_refuses_a_second_primary_that_commits
-);
+    leave_refuses_a_second_primary_that_commits,
+}
 
 const IS_STANDBY: &str = "SELECT pg_is_in_recovery()";
 const IDS: &str = "SELECT id FROM orders ORDER BY id";
@@ -232,17 +232,18 @@ async fn restart_as_standby(cluster: &Cluster) -> Result<()> {
     cluster.restart("s2").await
 }
 
-/// After the primary's shutdown, an operator promotes one standby and the cluster the other.
+/// After the primary's end, an operator promotes one standby and the cluster the other. The primary is killed, because
+/// a standby may never learn that a shutdown's last record is committed.
 async fn a_timeline_with_the_clusters_number_and_fork_is_noticed() -> Result<()> {
     let cluster = Cluster::start(&[]).await?;
     cluster.rows("s1", "CREATE TABLE orders (id int)").await?;
-    operator::stop(&cluster, &["s1"], Signal::Terminate).await?;
-    let replayed = async |name| cluster.rows(name, "SELECT pg_last_wal_replay_lsn()").await;
-    wait::until("the standbys are level", SOON, async || {
-        ensure!(replayed("s2").await? == replayed("s3").await?, "not yet");
+    wait::until("s2 has replayed all WAL", SOON, async || {
+        let replayed = cluster.rows("s2", "SELECT pg_last_wal_replay_lsn()").await?;
+        ensure!(replayed == cluster.rows("s1", "SELECT pg_current_wal_flush_lsn()").await?);
         Ok(())
     })
     .await?;
+    operator::stop(&cluster, &["s1"], Signal::Kill).await?;
     operator::stop(&cluster, &["s2-agent"], Signal::Kill).await?;
     cluster.rows("s2", "SELECT pg_promote()").await?;
     cluster.rows("s2", "SET synchronous_commit = local; INSERT INTO orders VALUES (-1)").await?;

@@ -9,7 +9,10 @@ use crate::support::playground::{PLIMSOLL, exists};
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Result, Signal, ensure, wait};
 
-on_postgres!(restarts_and_a_switchover_cost_nothing, a_server_outside_its_unit_is_stopped);
+on_postgres! {
+    #[long] restarts_and_a_switchover_cost_nothing,
+    a_server_outside_its_unit_is_stopped,
+}
 
 async fn a_server_outside_its_unit_is_stopped() -> Result<()> {
     let without_effect = ["--postgres-agent-option", "stop_command=\"true\""];

@@ -9,12 +9,12 @@ use crate::support::postgres::{connect, expect, rows};
 use crate::support::postgres_source::{Cluster, START_AFTER_CRASH, config, on_postgres};
 use crate::support::{Context, Result, Signal, ensure, http, wait};
 
-on_postgres!(
+on_postgres! {
     crashes_are_recovered_in_place_on_18,
     blocked_replay_prevents_no_promotion,
-    a_rebuild_is_the_last_resort,
-    a_standby_takes_over_when_all_but_the_primary_have_restarted
-);
+    #[long] a_rebuild_is_the_last_resort,
+    a_standby_takes_over_when_all_but_the_primary_have_restarted,
+}
 
 const COUNT: &str = "SELECT count(*) FROM orders";
 const INSERT: &str = "INSERT INTO orders DEFAULT VALUES";

@@ -11,12 +11,12 @@ use crate::support::operator::{self, subcommand};
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Result, Signal, ensure, interrupt, privileges};
 
-on_postgres!(
-    a_standby_keeps_its_data_until_the_copy_is_complete,
+on_postgres! {
+    #[long] a_standby_keeps_its_data_until_the_copy_is_complete,
     an_interrupted_copy_continues,
     a_corrupt_page_replaces_no_good_one,
-    an_emptied_primary_and_a_standby_with_a_blank_control_file_return
-);
+    #[long] an_emptied_primary_and_a_standby_with_a_blank_control_file_return,
+}
 
 const COUNT: &str = "SELECT count(*) FROM orders";
 

@@ -13,7 +13,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(kill_ends_what_is_meant);
+on_both_flavors! { #[long_on_mysql] kill_ends_what_is_meant }
 
 struct Cluster {
     play: Playground,

@@ -12,14 +12,14 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, bail, compare, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(
+on_both_flavors! {
     sessions_outlive_their_connections,
     a_reset_holds_on_later_connections,
     a_parameter_is_sent_whole_or_not_at_all,
-    a_source_that_was_replaced_is_not_waited_for,
+    #[long_on_mysql] a_source_that_was_replaced_is_not_waited_for,
     a_session_that_begins_with_a_set_can_write,
-    a_transaction_is_told_of_a_switchover,
-);
+    #[long_on_mysql] a_transaction_is_told_of_a_switchover,
+}
 
 async fn sessions_outlive_their_connections(flavor: Flavor) -> Result<()> {
     let play = Playground::start_with_witness(flavor, &["--routers", "1"]).await?;

@@ -13,9 +13,9 @@ use crate::support::playground::Server;
 use crate::support::{Context, Flavor, Playground, Result, compare, ensure, on_both_flavors};
 
 on_both_flavors! {
-    the_command_line_says_the_same,
-    pythons_libraries_say_the_same,
-    #[long_on_mysql] nodes_libraries_say_the_same,
+    #[long_on_mysql] the_command_line_says_the_same,
+    #[long_on_mysql] pythons_libraries_say_the_same,
+    #[long] nodes_libraries_say_the_same,
 }
 
 /// A client that takes longer hangs.

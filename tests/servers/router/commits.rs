@@ -17,11 +17,11 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(
-    an_ok_needs_the_quorum,
-    a_reused_gtid_confirms_nothing,
-    observe_mode_needs_no_agent
-);
+on_both_flavors! {
+    #[long_on_mysql] an_ok_needs_the_quorum,
+    #[long_on_mysql] a_reused_gtid_confirms_nothing,
+    observe_mode_needs_no_agent,
+}
 
 async fn start(flavor: Flavor, level: &str) -> Result<Playground> {
     let play =

@@ -7,7 +7,7 @@ use super::{options, start};
 use crate::support::playground::Server;
 use crate::support::{Flavor, Result, ensure, on_both_flavors, programs, sql};
 
-on_both_flavors!(a_client_may_compress);
+on_both_flavors! { #[long_on_mysql] a_client_may_compress }
 
 /// Around the limits of an uncompressed frame, of a batch, and of a packet.
 const LENGTHS: [usize; 7] = [0, 45, 46, 65_531, 70_000, 0xff_fffb, 0x100_0010];

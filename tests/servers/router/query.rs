@@ -14,12 +14,14 @@ use crate::support::{
 };
 
 on_both_flavors! {
-    answers_are_typed_and_never_stale,
+    #[long_on_mysql] answers_are_typed_and_never_stale,
     a_write_with_a_key_runs_once,
     #[same_on_both] transactions_hold_until_they_end,
     #[same_on_both] tokens_of_a_cluster_that_was_given_up_are_refused_by_name;
-    mariadb: #[long] the_description_holds;
-    mysql: #[same_on_both] the_description_holds
+    mariadb:
+        #[long] the_description_holds;
+    mysql:
+        #[same_on_both] the_description_holds
 }
 
 /// A status, the two headers of ours, and the body.

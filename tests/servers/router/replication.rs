@@ -11,7 +11,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, compare, ensure, http, on_both_flavors, sql,
 };
 
-on_both_flavors!(no_write_bypasses_the_binlog);
+on_both_flavors! { #[long_on_mysql] no_write_bypasses_the_binlog }
 
 /// In a script `|` separates packets, `?` marks a prepared statement, and WRITE inserts a row.
 const REPLICATED: &[&str] = &[

@@ -14,7 +14,10 @@ use crate::support::{
     verify, wait,
 };
 
-on_both_flavors!(unusual_globals_change_nothing, a_change_of_source_resets_the_old_role);
+on_both_flavors! {
+    #[long_on_mysql] unusual_globals_change_nothing,
+    #[long_on_mysql] a_change_of_source_resets_the_old_role,
+}
 
 /// The rows of the last statement, in a session with the usual settings.
 async fn query<T: FromRow + Send + 'static>(

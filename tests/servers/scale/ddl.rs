@@ -7,10 +7,12 @@ use crate::support::{
     Flavor, Playground, Result, Signal, compare, ensure, on_both_flavors, sql, verify, wait,
 };
 
-on_both_flavors!(
-    a_statement_reads_no_other_tenant, an_interrupted_statement_takes_effect_once;
-    mariadb: doctor_leaves_the_table_cache_alone
-);
+on_both_flavors! {
+    #[long_on_mysql] a_statement_reads_no_other_tenant,
+    #[long] an_interrupted_statement_takes_effect_once;
+    mariadb:
+        doctor_leaves_the_table_cache_alone
+}
 
 const AT_CHECKPOINT: &str = "INFO LIKE 'UPDATE plimsoll.checkpoint%'";
 

@@ -6,7 +6,7 @@ use crate::support::{
     Flavor, Playground, Result, compare, ensure, on_both_flavors, operator, sql, verify,
 };
 
-on_both_flavors!(invalid_views_and_a_read_only_schema_are_copied_as_they_are);
+on_both_flavors! { #[long_on_mysql] invalid_views_and_a_read_only_schema_are_copied_as_they_are }
 
 const TABLE: &str = "CREATE TABLE $.t (id INT PRIMARY KEY, `wo``rd` VARCHAR(9))";
 const FUNCTION: &str = "CREATE FUNCTION $.f(a INT, b INT) RETURNS INT DETERMINISTIC RETURN a + b";

@@ -9,7 +9,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(a_copy_without_gtids_is_exact_or_refused);
+on_both_flavors! { #[long_on_mysql] a_copy_without_gtids_is_exact_or_refused }
 
 async fn a_copy_without_gtids_is_exact_or_refused(flavor: Flavor) -> Result<()> {
     let options: &[&str] = match flavor {

@@ -23,7 +23,7 @@ use crate::support::{
 
 on_both_flavors! {
     #[long_on_mysql] existing_data_reaches_empty_replicas_and_a_former_source,
-    #[long_on_mysql] an_interrupted_copy_continues_and_never_serves,
+    #[long] an_interrupted_copy_continues_and_never_serves,
 }
 
 #[test]

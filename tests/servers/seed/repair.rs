@@ -12,9 +12,9 @@ use crate::support::{
 };
 
 on_both_flavors! {
-    #[long_on_mysql] a_former_source_returns_with_any_tail,
-    #[long_on_mysql] only_the_rows_that_differ_are_copied,
-    #[long_on_mysql] no_table_is_dropped_for_one_that_the_source_cannot_read,
+    #[long] a_former_source_returns_with_any_tail,
+    #[long] only_the_rows_that_differ_are_copied,
+    #[long] no_table_is_dropped_for_one_that_the_source_cannot_read,
 }
 
 /// Of `d.large`, and of `d.keyless`.
@@ -284,7 +284,7 @@ fn an_applier_goes_on_when_its_servers_error_has_passed() {
 }
 
 #[test]
-fn a_table_that_nothing_writes_is_copied_again() {
+fn a_table_that_nothing_writes_is_copied_again_long() {
     crate::support::run(Flavor::Mariadb, async |flavor| {
         let play = start(flavor).await?;
         sql::run(&play.server("s2")?, &["SET sql_log_bin=0", "DROP TABLE d.words"]).await?;

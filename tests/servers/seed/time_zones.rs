@@ -6,7 +6,7 @@ use crate::support::{
     Flavor, Playground, Result, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(a_replica_gets_the_time_zones_or_is_not_used);
+on_both_flavors! { #[long_on_mysql] a_replica_gets_the_time_zones_or_is_not_used }
 
 /// Adds a zone that is `id` hours ahead of UTC since 2001.
 async fn add_zone(server: &Server, id: u32, logged: bool) -> Result<()> {

@@ -12,8 +12,9 @@ use super::{files, until_status};
 use crate::support::{Context, Flavor, Result, Signal, ensure, on_both_flavors, sql, wait};
 
 on_both_flavors! {
-    #[long_on_mysql] each_routine_task_is_one_command;
-    mariadb: leave_as_the_source_dies_loses_nothing
+    #[long] each_routine_task_is_one_command;
+    mariadb:
+        #[long] leave_as_the_source_dies_loses_nothing
 }
 
 /// Status still calls the cluster healthy for a moment.

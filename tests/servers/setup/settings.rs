@@ -6,7 +6,7 @@ use super::host::{Host, STEP_TIMEOUT, Site};
 use super::until_status;
 use crate::support::{Flavor, Result, Signal, ensure, on_one_flavor, wait};
 
-on_one_flavor!(mysql, Mysql, flushes_plugin_and_gtids_wait_for_protection);
+on_one_flavor! { mysql, Mysql, #[long] flushes_plugin_and_gtids_wait_for_protection }
 on_one_flavor!(mariadb, Mariadb, the_agent_sets_the_flushes_when_protection_begins_elsewhere);
 
 const INIT: &str = "plimsoll init --source mysql://root@localhost --yes";

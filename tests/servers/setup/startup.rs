@@ -6,7 +6,7 @@ use super::host::{Host, READY, STEP_TIMEOUT, Site, with_logs};
 use super::until_status;
 use crate::support::{Flavor, Result, Signal, ensure, on_both_flavors, wait};
 
-on_both_flavors!(each_agent_decides_how_its_server_starts);
+on_both_flavors! { #[long] each_agent_decides_how_its_server_starts }
 
 async fn each_agent_decides_how_its_server_starts(flavor: Flavor) -> Result<()> {
     let site = Site::new(&["db1", "db2"]).await?;

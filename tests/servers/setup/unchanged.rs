@@ -11,7 +11,7 @@ use crate::support::{Flavor, Result, Signal, ensure, on_both_flavors};
 
 on_both_flavors! {
     #[long_on_mysql] a_stock_server_is_no_worse_off,
-    #[long_on_mysql] a_hardened_server_is_no_worse_off,
+    #[long] a_hardened_server_is_no_worse_off,
 }
 
 /// Those of the server, its spare port, the router and the binlog port.

@@ -10,10 +10,10 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, bail, compare, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(
+on_both_flavors! {
     an_agent_returns_to_a_server_full_of_waiting_commits,
-    an_idle_agent_holds_few_connections_and_sends_few_statements
-);
+    #[long_on_mysql] an_idle_agent_holds_few_connections_and_sends_few_statements,
+}
 
 /// Small, so that it fills quickly; the agent's own sessions are among them.
 const CONNECTIONS: u32 = 24;

@@ -9,7 +9,10 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(only_unshipped_files_are_missed, a_rollover_is_reported_and_can_be_fixed);
+on_both_flavors! {
+    #[long_on_mysql] only_unshipped_files_are_missed,
+    #[long_on_mysql] a_rollover_is_reported_and_can_be_fixed,
+}
 
 const SOON: Duration = Duration::from_secs(90);
 const TABLE: [&str; 2] = ["CREATE DATABASE p", "CREATE TABLE p.t (id SERIAL)"];

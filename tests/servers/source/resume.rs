@@ -14,15 +14,15 @@ use crate::support::{
     operator, sql, wait,
 };
 
-on_both_flavors!(
+on_both_flavors! {
     a_master_that_lost_its_tail_is_refused,
     a_master_that_wrote_its_tail_anew_is_refused,
-    a_reset_under_a_living_agent_is_refused,
-    a_server_restart_commits_its_tail_before_it_opens,
-    a_restart_of_server_and_agent_commits_the_tail_before_it_opens,
-    the_binlog_rotates_and_agents_resume,
-    a_silent_dump_is_replaced,
-);
+    #[long_on_mysql] a_reset_under_a_living_agent_is_refused,
+    #[long_on_mysql] a_server_restart_commits_its_tail_before_it_opens,
+    #[long_on_mysql] a_restart_of_server_and_agent_commits_the_tail_before_it_opens,
+    #[long_on_mysql] the_binlog_rotates_and_agents_resume,
+    #[long_on_mysql] a_silent_dump_is_replaced,
+}
 
 const ROWS: &[&str] = &[
     "CREATE DATABASE r",

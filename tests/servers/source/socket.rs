@@ -13,7 +13,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(commits_apply_and_failover_work, a_localhost_account_logs_in);
+on_both_flavors! { #[long] commits_apply_and_failover_work, a_localhost_account_logs_in }
 
 fn socket(play: &Playground, server: &str) -> PathBuf {
     play.dir().join(server).join("server.sock")

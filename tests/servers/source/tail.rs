@@ -8,7 +8,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, bail, ensure, on_both_flavors, sql,
 };
 
-on_both_flavors!(the_replication_client);
+on_both_flavors! { #[long_on_mysql] the_replication_client }
 
 /// Against a server of the playground whose agent is dead, so that nobody else is attached.
 async fn the_replication_client(flavor: Flavor) -> Result<()> {

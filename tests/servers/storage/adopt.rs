@@ -14,7 +14,7 @@ use crate::support::{
     sql, wait,
 };
 
-on_both_flavors! { #[long_on_mysql] a_restored_replica_is_adopted }
+on_both_flavors! { #[long] a_restored_replica_is_adopted }
 
 const SCHEMA: &[&str] = &[
     "CREATE DATABASE a",

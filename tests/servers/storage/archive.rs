@@ -26,12 +26,12 @@ fn a_cluster_lives_on_its_archive_in_a_folder() {
 }
 
 #[test]
-fn a_cluster_lives_on_its_archive_in_s3() {
+fn a_cluster_lives_on_its_archive_in_s3_long() {
     run(Flavor::Mysql, |flavor| archived(flavor, Kind::Signed, Code::ARCHIVE_AWAY));
 }
 
 #[test]
-fn a_server_that_lagged_takes_over_with_the_archive() {
+fn a_server_that_lagged_takes_over_with_the_archive_long() {
     run(Flavor::Mysql, successor);
 }
 

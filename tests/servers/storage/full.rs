@@ -23,7 +23,7 @@ fn a_member_without_room_says_so_and_goes_on_by_itself() {
 }
 
 #[test]
-fn the_cluster_goes_on_without_the_source_s_log() {
+fn the_cluster_goes_on_without_the_source_s_log_long() {
     run(Flavor::Mariadb, source_without_room);
 }
 

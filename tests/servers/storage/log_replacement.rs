@@ -41,7 +41,7 @@ async fn returns(play: &Playground, replacements: usize) -> Result<()> {
 }
 
 #[test]
-fn a_log_that_is_rolled_back_corrupt_or_too_far_behind_is_replaced() {
+fn a_log_that_is_rolled_back_corrupt_or_too_far_behind_is_replaced_long() {
     run_within(4 * WITHIN, Flavor::Mariadb, async |flavor| {
         let options = ["segment = \"64KiB\"", "keep_free = \"1048576GiB\""];
         let options = options.map(|one| ["--agent-option", one]);

@@ -18,7 +18,7 @@ use crate::support::{
     sql, wait,
 };
 
-on_both_flavors!(a_dropped_table_is_recovered);
+on_both_flavors! { #[long_on_mysql] a_dropped_table_is_recovered }
 
 const SCHEMA: &[&str] = &[
     "CREATE DATABASE shop",

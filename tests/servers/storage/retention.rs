@@ -13,7 +13,7 @@ use crate::support::{
 on_both_flavors! {
     #[same_on_both] segments_go_and_whoever_needs_them_is_named,
     #[same_on_both] who_is_given_up_is_told_the_way_out,
-    a_consumer_keeps_what_was_prepared_before_its_place,
+    #[long_on_mysql] a_consumer_keeps_what_was_prepared_before_its_place,
     #[same_on_both] a_source_s_new_log_begins_where_the_others_do,
 }
 

@@ -227,7 +227,8 @@ fn on_other_versions(nextest: &Path, stages: &mut Stages) -> Result<()> {
             run_tests(nextest, &filter, &[("PLIMSOLL_TEST_VERSION", version.series)])
         })?;
     }
-    let filter = "test(/^servers::postgres_source::/) & not test(/_on_18$|::procedures::/)";
+    let filter =
+        "test(/^servers::postgres_source::/) & not test(/_on_18(::long)?$|::procedures::/)";
     stages.run("tests on a PostgreSQL 18 source", || {
         run_tests(nextest, filter, &[("PLIMSOLL_TEST_POSTGRES_VERSION", "18")])
     })

@@ -21,7 +21,7 @@ use crate::support::{
     Context, Flavor, Playground, Result, ensure, http, on_both_flavors, programs, sql, wait,
 };
 
-on_both_flavors! { #[long] every_event; mariadb: some_events }
+on_both_flavors! { #[long] every_event; mariadb: #[long] some_events }
 
 /// Of the older positions, this many are presented after each event.
 const SAMPLE: usize = 12;

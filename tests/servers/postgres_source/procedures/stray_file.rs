@@ -4,7 +4,7 @@ use super::operator::{DB1, DB2, with_page};
 use crate::support::{Context, ensure};
 
 #[test]
-fn a_rebuild_and_a_rewind_do_not_begin() {
+fn a_rebuild_and_a_rewind_do_not_begin_long() {
     with_page("pitr", async |operator| {
         operator.shell(DB1, "create_server; systemctl start $UNIT").await?;
         operator.create_cluster().await?;

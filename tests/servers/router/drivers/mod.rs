@@ -14,7 +14,10 @@ use crate::support::{
     Context, Flavor, Playground, Result, compare, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(node_mariadb_works_across_a_switchover, all_drivers_work_across_a_switchover);
+on_both_flavors! {
+    #[long_on_mysql] node_mariadb_works_across_a_switchover,
+    all_drivers_work_across_a_switchover,
+}
 
 async fn node_mariadb_works_across_a_switchover(flavor: Flavor) -> Result<()> {
     test_drivers(flavor, &[catalog::node(flavor)?]).await

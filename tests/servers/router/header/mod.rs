@@ -27,7 +27,7 @@ use crate::support::environment::cache;
 use crate::support::playground::Router;
 use crate::support::{Context, Flavor, Playground, Result, ensure, http, on_both_flavors, sql};
 
-on_both_flavors! { #[same_on_both] middleware_carries_tokens_between_routers }
+on_both_flavors! { #[long_same_on_both] middleware_carries_tokens_between_routers }
 
 const SCHEMA: [&str; 5] = [
     "CREATE DATABASE h",

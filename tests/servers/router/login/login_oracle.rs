@@ -13,7 +13,11 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(by_address, by_host_name, an_older_routers_accounts_keep_working);
+on_both_flavors! {
+    #[long] by_address,
+    #[long] by_host_name,
+    an_older_routers_accounts_keep_working,
+}
 
 const NAMES: usize = 40;
 /// The router and the agent log in from the first.

@@ -13,10 +13,10 @@ use crate::support::{
     Context, Flavor, Playground, Result, ensure, http, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(
-    requirements_apply_to_the_clients_own_connection,
-    optional_tls_changes_no_requirement
-);
+on_both_flavors! {
+    #[long_on_mysql] requirements_apply_to_the_clients_own_connection,
+    #[long_on_mysql] optional_tls_changes_no_requirement,
+}
 
 async fn requirements_apply_to_the_clients_own_connection(flavor: Flavor) -> Result<()> {
     Box::pin(requirements_apply(flavor, true)).await

@@ -11,7 +11,10 @@ use crate::support::{
     Flavor, Playground, Result, compare, ensure, on_both_flavors, programs, sql, wait,
 };
 
-on_both_flavors!(the_servers_decide_who_logs_in, a_changed_password_locks_no_account);
+on_both_flavors! {
+    #[long_on_mysql] the_servers_decide_who_logs_in,
+    #[long_on_mysql] a_changed_password_locks_no_account,
+}
 
 async fn the_servers_decide_who_logs_in(flavor: Flavor) -> Result<()> {
     let play = crate::servers::router::start(flavor).await?;

@@ -22,8 +22,8 @@ use crate::support::{
 };
 
 on_both_flavors! {
-    a_write_is_read_by_its_name,
-    #[same_on_both] sessions_never_step_back_and_strong_reads_see_all,
+    #[long_on_mysql] a_write_is_read_by_its_name,
+    #[long_same_on_both] sessions_never_step_back_and_strong_reads_see_all,
     #[same_on_both] without_a_quorum_or_its_agent_nobody_answers_a_strong_read,
 }
 

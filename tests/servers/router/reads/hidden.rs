@@ -13,7 +13,10 @@ use crate::support::{
     Context, Flavor, Playground, Result, Signal, bail, compare, ensure, on_both_flavors, sql, wait,
 };
 
-on_both_flavors!(a_read_that_writes_is_never_repeated, what_a_call_leaves_is_known,);
+on_both_flavors! {
+    #[long_on_mysql] a_read_that_writes_is_never_repeated,
+    what_a_call_leaves_is_known,
+}
 
 /// `h.w` is a view that adds a row to `h.t` each time it is read.
 const VIEW: [&str; 4] = [

@@ -9,7 +9,10 @@ use crate::servers::router::{connect, idle, start_at_session_level};
 use crate::support::operator::SOON;
 use crate::support::{Context, Flavor, Playground, Result, ensure, on_both_flavors, wait};
 
-on_both_flavors!(reads_see_writes_wherever_they_run, sessions_share_one_replica);
+on_both_flavors! {
+    #[long] reads_see_writes_wherever_they_run,
+    #[long_on_mysql] sessions_share_one_replica,
+}
 
 const WRITES: u64 = 150;
 
