@@ -106,7 +106,9 @@ impl Rejoin {
     }
 
     /// Whether a running former primary that cannot follow as it is should be stopped now.
-    pub async fn is_due(&self, verdict: Verdict, log: &Timeline) -> Result<bool, Error> {
+    pub async fn is_due(&mut self, verdict: Verdict, log: &Timeline) -> Result<bool, Error> {
+        // An error can start a rebuild, and the standby's own connection may only just have shown that it was a primary.
+        self.preserve_wal(log).await?;
         Ok(match verdict {
             Verdict::SameNumber => return Err(same_number()),
             Verdict::Latest => false,
