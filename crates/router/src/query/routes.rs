@@ -128,7 +128,7 @@ fn freshness(route: Route<'_>) -> Route<'_> {
             "Plimsoll-Consistency",
             "`strong`: the read sees all earlier commits. `bounded=5s`: all commits older than that. \
              `session`: all writes that this router has acknowledged, and what `Plimsoll-Timestamp` \
-             covers. `token`, `eventual`: only the latter. The default is `session`, unless the router \
+             covers. `token`, `eventual`: only the latter. The default is `strong`, unless the router \
              is configured otherwise.",
             matching(&format!("(strong|session|token|eventual|bounded={DURATION})")),
         )
