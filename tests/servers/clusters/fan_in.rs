@@ -59,7 +59,8 @@ async fn each_cluster_has_its_own_schemas(flavor: Flavor) -> Result<()> {
         play.pg1().caught_up().await?;
         subcommand(play, &["verify"]).await?;
     }
-    subcommand(&us, &["detach", "pg1", "--yes"]).await?;
+    let file = us.dir().join("remaining.sql").display().to_string();
+    subcommand(&us, &["detach", "pg1", "--yes", "--sql-file", &file]).await?;
     sql::run(&eu.source()?, &["DELETE FROM shop.orders"]).await?;
     eu.pg1().caught_up().await?;
     ensure!(all().await? == ["us2"], "{:?}", all().await);

@@ -15,7 +15,7 @@ use crate::support::{
 
 on_one_flavor!(mariadb, Mariadb,
     postgresql_is_held_and_restored_to_the_same_instant
-    a_hold_that_is_lost_stops_its_command
+    #[long] a_hold_that_is_lost_stops_its_command
     clocks_that_differ_raise_alarms
     commits_stay_behind_the_clock_through_restarts
 );

@@ -13,7 +13,7 @@ use crate::support::{Context, Result, Signal, ensure, interrupt, privileges};
 
 on_postgres! {
     #[long] a_standby_keeps_its_data_until_the_copy_is_complete,
-    an_interrupted_copy_continues,
+    #[long] an_interrupted_copy_continues,
     a_corrupt_page_replaces_no_good_one,
     #[long] an_emptied_primary_and_a_standby_with_a_blank_control_file_return,
 }

@@ -10,11 +10,11 @@ use crate::support::operator::{self, SOON, subcommand};
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Result, Signal, ensure, http, wait};
 
-on_postgres!(
-    limits_are_raised_and_lowered,
+on_postgres! {
+    #[long] limits_are_raised_and_lowered,
     no_consumer_archiver_or_delay_holds_up_a_restart,
-    a_lagging_or_delayed_standby_is_not_offered
-);
+    #[long] a_lagging_or_delayed_standby_is_not_offered,
+}
 
 const STARTED: &str = "SELECT pg_postmaster_start_time()";
 

@@ -9,7 +9,7 @@ use crate::support::postgres::expect;
 use crate::support::postgres_source::{Cluster, on_postgres};
 use crate::support::{Context, Result, Signal, ensure};
 
-on_postgres!(short_logs_serve_standbys_and_a_new_member);
+on_postgres! { #[long] short_logs_serve_standbys_and_a_new_member }
 
 const COUNT: &str = "SELECT count(*) FROM bulk";
 

@@ -13,12 +13,12 @@ use crate::support::{
 };
 
 on_both_flavors! {
-    #[long_on_mysql] a_failover_repeats_no_work,
+    #[long] a_failover_repeats_no_work,
     #[long_on_mysql] writes_do_not_wait_for_many_events,
     #[long_on_mysql] idle_readers_do_not_prevent_a_failover,
     #[long_on_mysql] backups_do_not_prevent_a_failover;
     mariadb:
-        a_blocked_successor_is_given_up,
+        #[long] a_blocked_successor_is_given_up,
         row_locks_do_not_prevent_a_failover
 }
 

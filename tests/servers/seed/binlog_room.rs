@@ -4,7 +4,7 @@ use super::repair::replace_source;
 use crate::servers::storage::full::shell;
 use crate::support::{Flavor, Playground, Result, compare, on_both_flavors, operator, sql};
 
-on_both_flavors! { #[long_on_mysql] binlogs_without_room_for_a_copy_are_moved }
+on_both_flavors! { #[long] binlogs_without_room_for_a_copy_are_moved }
 
 async fn binlogs_without_room_for_a_copy_are_moved(flavor: Flavor) -> Result<()> {
     let options = ["--replicas", "1", "--witnesses", "1", "--promote", "auto"];

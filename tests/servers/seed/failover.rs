@@ -7,7 +7,7 @@ use crate::support::{
     Flavor, Playground, Result, Signal, compare, ensure, http, on_both_flavors, sql,
 };
 
-on_both_flavors! { #[long_on_mysql] the_copy_moves_to_the_new_source }
+on_both_flavors! { #[long] the_copy_moves_to_the_new_source }
 
 async fn copying_from(play: &Playground, donor: &str) -> Result<()> {
     let what = format!("s3 copies {donor}");
