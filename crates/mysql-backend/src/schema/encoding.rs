@@ -50,6 +50,16 @@ impl<'a> Encoding<'a> {
             "utf16" | "ucs2" => units.flat_map(|unit| unit.to_be_bytes()).collect(),
             "utf16le" => units.flat_map(|unit| unit.to_le_bytes()).collect(),
             "utf32" => u32::from(letter).to_be_bytes().to_vec(),
+            // Beyond the basic plane, its codes count up from 90 30 81 30.
+            "gb18030" if let Some(at) = u32::from(letter).checked_sub(0x1_0000) => {
+                let places = [
+                    0x90 + at / 12_600,
+                    0x30 + at / 1260 % 10,
+                    0x81 + at / 10 % 126,
+                    0x30 + at % 10,
+                ];
+                places.map(|place| place.to_le_bytes()[0]).to_vec()
+            }
             name if letter.is_ascii() && name != "swe7" => letter.to_string().into_bytes(),
             name => {
                 let table = self.table.get_or_init(|| table(name));
@@ -77,4 +87,18 @@ fn table(name: &str) -> BTreeMap<char, Vec<Vec<u8>>> {
         }
     }
     table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gb18030_has_a_code_for_each_character_beyond_the_basic_plane() {
+        let encoding = Encoding::new("gb18030");
+        for text in ('\u{10000}'..=char::MAX).step_by(97).chain([char::MAX]).map(String::from) {
+            let bytes = encoding.bytes(&text).unwrap();
+            assert_eq!(Label::of("gb18030", &bytes), Label::Text(text));
+        }
+    }
 }
