@@ -281,7 +281,7 @@ impl Peers {
             && recent.iter().all(|one| one.node.is_none() && one.roster.is_none())
     }
 
-    /// Makes etcd continue with this host's node alone. `false` if it is not the last one.
+    /// Makes this coordinator continue alone, with its node's content. `false` if it is not the last one.
     pub fn take_over(&self) -> bool {
         let allowed = self.is_last();
         if allowed {
